@@ -12,9 +12,10 @@ use std::path::{Path, PathBuf};
 /// # Errors
 /// Any error of the file system. Unless only the last sync failed, the file has its old content.
 pub fn replace_file(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let temporary = temporary_path(path)?;
-    write_synced(&temporary, content, mode)?;
-    rename_synced(&temporary, path)
+    with_temporary(path, |temporary| {
+        write_synced(temporary, content, mode)?;
+        rename_synced(temporary, path)
+    })
 }
 
 /// Replaces a file atomically, but does not wait for the disk. For files that are made again after a crash.
@@ -22,15 +23,23 @@ pub fn replace_file(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
 /// # Errors
 /// Any error of the file system. The file has its old content.
 pub fn replace_file_unsynced(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    with_temporary(path, |temporary| {
+        create(temporary, mode)?.write_all(content)?;
+        fs::rename(temporary, path)
+    })
+}
+
+/// Runs `replace` with a temporary name beside `path`. Removes that file after a failure, such as a full disk.
+fn with_temporary(path: &Path, replace: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     let temporary = temporary_path(path)?;
-    create(&temporary, mode)?.write_all(content)?;
-    fs::rename(&temporary, path)
+    let replaced = replace(&temporary);
+    if replaced.is_err() {
+        let _ = fs::remove_file(&temporary);
+    }
+    replaced
 }
 
 /// Writes a new file and waits until its content is on disk. A file of that name is removed first, so the new one has `mode`.
-///
-/// # Errors
-/// Any error of the file system.
 pub fn write_synced(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let mut file = create(path, mode)?;
     file.write_all(content)?;
@@ -38,18 +47,12 @@ pub fn write_synced(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
 }
 
 /// Renames a file or directory and waits until the new name is on disk. Both names must be in the same directory.
-///
-/// # Errors
-/// Any error of the file system.
 pub fn rename_synced(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_directory(parent(to))
 }
 
 /// Waits until the names in a directory are on disk.
-///
-/// # Errors
-/// Any error of the file system.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
@@ -95,9 +98,13 @@ mod tests {
         }
         replace_file_unsynced(&path, b"three", 0o600).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "three");
+        let occupied = directory.join("directory");
+        fs::create_dir(&occupied).unwrap();
+        assert!(replace_file(&occupied, b"", 0o600).is_err());
+        assert!(replace_file_unsynced(&occupied, b"", 0o600).is_err());
         assert_eq!(
             fs::read_dir(&directory).unwrap().count(),
-            1,
+            2,
             "no temporary file is left"
         );
         assert!(replace_file(Path::new("/"), b"", 0o600).is_err());

@@ -83,7 +83,6 @@ pub(crate) fn object_of(field: &FieldSchema) -> Option<&'static MessageSchema> {
 
 /// An encoded field of a message.
 pub(crate) struct WireField<'b> {
-    /// Number.
     pub(crate) number: u32,
     /// The whole field with its tag.
     pub(crate) raw: &'b [u8],

@@ -34,17 +34,18 @@ mod space;
 mod store;
 mod watch;
 
-pub use backup::{Backup, BackupError, BackupFile, BackupHeader, BackupMember};
+pub use backup::{AsideState, Backup, BackupError, BackupFile, BackupHeader, BackupMember, CommittedEntry};
 #[cfg(feature = "faults")]
 pub use faults::{Failpoint, Planted, follow_failpoints};
 pub use local::LocalKv;
 pub use raft::{
     CLUSTER_REPLACED, ConnectError, ForceNewClusterError, Identity, IdentityError, LogOpenError, Member, MemberNode,
     MembershipError, OpenError, PeerConnector, PlainConnector, REMOVED, RecoverError, RecoveredCluster, RestoreError,
-    Retention, Role, SERVER_ID_KEY, Sizes, StoreConfig, SurvivingReplica, Timings, inspect, recover, restore, tune,
+    Retention, Role, SERVER_ID_KEY, Sizes, StoreConfig, SurvivingReplica, Timings, inspect, recover, restore,
+    restore_aside, tune,
 };
 pub use server::etcd::{ETCD_CLIENT_URL_PREFIX, ETCD_VERSION, FastPath, FastPathBody, FastPathKv, ReplayedBody};
 pub use server::quarantined_peer_service;
-pub use space::{DiskSpace, DiskSpaceLimits};
+pub use space::{DiskSpace, DiskSpaceLimits, FullDiskGuard};
 pub use store::{LogUsage, Store, StoreStatus};
 pub use trireme_mvcc::alarm::{Alarm, AlarmKind, WHOLE_CLUSTER};

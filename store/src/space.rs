@@ -7,6 +7,8 @@
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::limits;
 
@@ -40,6 +42,41 @@ pub struct DiskSpace {
     pub free_bytes: u64,
     /// True if new data is rejected.
     pub low: bool,
+}
+
+/// Lets a server report a full disk, for a drill. The disk and its reserve are not touched.
+#[derive(Debug, Default)]
+pub(crate) struct FullDiskSimulation {
+    /// Number of guards that exist.
+    guards: AtomicUsize,
+}
+
+/// Keeps a simulated disk full until it is dropped.
+#[derive(Debug)]
+pub struct FullDiskGuard(Arc<FullDiskSimulation>);
+
+impl FullDiskSimulation {
+    pub(crate) fn begin(self: &Arc<Self>) -> FullDiskGuard {
+        self.guards.fetch_add(1, Ordering::Relaxed);
+        FullDiskGuard(self.clone())
+    }
+
+    /// Returns the free space that the server reports.
+    pub(crate) fn apply(&self, measured: DiskSpace) -> DiskSpace {
+        if self.guards.load(Ordering::Relaxed) == 0 {
+            return measured;
+        }
+        DiskSpace {
+            free_bytes: 0,
+            low: true,
+        }
+    }
+}
+
+impl Drop for FullDiskGuard {
+    fn drop(&mut self) {
+        self.0.guards.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// Checks the disk of one directory and manages its reserve.

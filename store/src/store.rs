@@ -1,5 +1,7 @@
 //! [`Store`]: handle to this server's replica. It implements [`Kv`] and [`Leases`].
 
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -9,9 +11,11 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 use trireme_mvcc::alarm::{Alarm, AlarmKind};
 use trireme_mvcc::command::Command;
+use trireme_mvcc::hash::StateHash;
 use trireme_mvcc::outcome::Outcome;
+use trireme_proto::release;
 
-use crate::backup::{self, Backup, BackupHeader, BackupMember};
+use crate::backup::{self, Backup, BackupHeader, BackupMember, CommittedEntry};
 use crate::engine::sliced::encode_nothing;
 use crate::engine::{EngineError, StateUsage};
 use crate::flow_control::{FlowControl, FlowControlUsage, PriorityLevel, Requester, seat_per_item};
@@ -26,7 +30,7 @@ use crate::raft::{
     StoreConfig,
 };
 use crate::server::etcd::FastPathKv;
-use crate::space::DiskSpace;
+use crate::space::{DiskSpace, FullDiskGuard};
 use crate::{limits, server};
 
 /// This server's replica of the store.
@@ -120,13 +124,17 @@ impl Store {
         }
     }
 
-    /// Opens the replica of the first server. A new one becomes a cluster of one.
+    /// Opens the replica of the first server. A new one becomes a cluster of one, with the newest cluster version.
     pub async fn bootstrap_cluster(config: StoreConfig, connector: Arc<dyn PeerConnector>) -> Result<Self, OpenError> {
         let store = Self::open(config, connector).await?;
         let node = store.node.clone();
-        raft::on(&store.handle, async move { node.bootstrap().await })
+        let is_new = raft::on(&store.handle, async move { node.bootstrap().await })
             .await
             .and_then(|done| done)?;
+        if is_new {
+            let raised = store.raise_cluster_version(release::own().newest_cluster_version).await;
+            raised.map_err(|error| OpenError::Start(error.to_string()))?;
+        }
         Ok(store)
     }
 
@@ -257,6 +265,12 @@ impl Store {
         }
     }
 
+    /// Changes the retention of the history, from the next compaction on.
+    pub fn set_retention(&self, retention: crate::Retention) {
+        let held = self.node.retention.lock();
+        *held.unwrap_or_else(PoisonError::into_inner) = Some(retention);
+    }
+
     /// Returns true if this replica is up to date. False before it has heard from a leader, while it is cut off from
     /// the others, and after it was removed.
     pub fn is_current(&self) -> bool {
@@ -267,6 +281,35 @@ impl Store {
     /// a restart: see [`quarantined_peer_service`](crate::quarantined_peer_service).
     pub fn quarantined(&self) -> Option<String> {
         self.node.gate.cause()
+    }
+
+    /// Cluster version, as far as this server knows. It only rises, and all servers support it. So it is safe to write whatever
+    /// this version has introduced.
+    pub fn cluster_version(&self) -> u32 {
+        self.node.engine.cluster_version().number
+    }
+
+    /// Raises the cluster version, unless it is that high already. The caller must have checked that all servers support it.
+    ///
+    /// # Errors
+    /// [`KvError::Invalid`] if this server does not support it; those of [`Kv::txn`].
+    pub async fn raise_cluster_version(&self, to: u32) -> Result<(), KvError> {
+        if to <= self.cluster_version() {
+            return Ok(());
+        }
+        let supported = release::own().supports(to);
+        supported.map_err(|error| KvError::Invalid(error.to_string()))?;
+        match self.node.propose(Command::RaiseVersion { to }.encode()).await? {
+            Outcome::Version(_) => Ok(()),
+            _ => Err(unexpected_outcome()),
+        }
+    }
+
+    /// Recent state hashes by log index. Servers have equal hashes at equal indexes (I2).
+    pub fn state_hashes(&self) -> BTreeMap<u64, StateHash> {
+        let mut hashes = self.node.samples.lock().unwrap_or_else(PoisonError::into_inner).all();
+        hashes.extend([self.node.engine.state_hash()]);
+        hashes
     }
 
     /// Active alarms, as far as this server knows.
@@ -312,9 +355,29 @@ impl Store {
         })
     }
 
+    /// Reads the first applied entries of `first..=last`, a few megabytes. Returns none if the log no longer has `first`.
+    ///
+    /// # Errors
+    /// [`KvError::Stopped`] if the log cannot be read.
+    pub async fn committed_entries(&self, first: u64, last: u64) -> Result<Vec<CommittedEntry>, KvError> {
+        let read = self.node.committed_entries(first, last).await;
+        read.map_err(|error| KvError::Stopped(format!("cannot read the log: {error}")))
+    }
+
+    /// Asks to keep the log behind `index` a little longer; `None` withdraws the request. The log's size stays bounded.
+    pub fn keep_log_after(&self, index: Option<u64>) {
+        let index = index.unwrap_or(u64::MAX);
+        self.node.archived_index.store(index, Ordering::Relaxed);
+    }
+
     /// Free space on this server's disk.
     pub fn space(&self) -> DiskSpace {
         *self.node.space.borrow()
+    }
+
+    /// Lets this server report a full disk until the result is dropped. The cluster raises its alarm as for a real one.
+    pub fn simulate_full_disk(&self) -> FullDiskGuard {
+        self.node.full_disk.begin()
     }
 
     /// Leadership of this server. It is `Some` once the server leads and has applied an entry of its own term, hence

@@ -64,7 +64,7 @@ async fn a_command_that_cannot_be_applied_never_gets_into_the_log() {
     let request = proto::ProposeRequest {
         commands,
         timeout_ms: TIMEOUT_MS,
-        lanes: Vec::new(),
+        priority_levels: Vec::new(),
         pass_on: false,
     };
     let mut peer = client(&cluster, leader).await.max_encoding_message_size(usize::MAX);

@@ -109,9 +109,6 @@ impl Client {
     }
 
     /// Makes a call that changes something. Retries it only if it was certainly not executed.
-    ///
-    /// # Errors
-    /// Every [`ClientError`].
     pub async fn write<T, F, Fut>(&self, call: F) -> Result<T, ClientError>
     where
         F: Fn(Link) -> Fut,
@@ -123,9 +120,6 @@ impl Client {
     /// Makes a call that changes something and cannot be executed twice, because it has a precondition (a resource
     /// version, a uid, or a name that must be free). Retries it until a server responds. If a retry is refused in a way
     /// that a lost first attempt may have caused, the outcome is unknown.
-    ///
-    /// # Errors
-    /// Every [`ClientError`].
     pub async fn write_preconditioned<T, F, Fut>(&self, call: F) -> Result<T, ClientError>
     where
         F: Fn(Link) -> Fut,

@@ -239,7 +239,8 @@ impl Connection {
         let mut attempts = Vec::new();
         let mut untrusted = false;
         let start = |endpoint: String| async move {
-            let result = dial(&endpoint, tls, config.connect_timeout, &config.user_agent).await;
+            let times = (config.connect_timeout, config.keepalive_interval);
+            let result = dial(&endpoint, tls, times, &config.user_agent).await;
             (endpoint, result)
         };
         running.extend(waiting.next().map(&start));

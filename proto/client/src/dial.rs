@@ -191,11 +191,11 @@ impl ServerCertVerifier for PinnedCa {
 
 type TlsIo = TokioIo<Attentive<tokio_rustls::client::TlsStream<TcpStream>>>;
 
-/// Connects to one server, within `timeout`.
+/// Connects to one server, within `timeout`. Probes it whenever it has been silent for `keepalive`.
 pub(crate) async fn dial(
     address: &str,
     tls: &Tls,
-    timeout: Duration,
+    (timeout, keepalive): (Duration, Duration),
     user_agent: &str,
 ) -> Result<(Channel, Refusal), DialError> {
     let attempt = async {
@@ -213,7 +213,7 @@ pub(crate) async fn dial(
             .map_err(|e: http::uri::InvalidUri| connect_error(&e))?;
         let channel = endpoint
             .origin(origin)
-            .http2_keep_alive_interval(limits::KEEPALIVE_INTERVAL)
+            .http2_keep_alive_interval(keepalive)
             .keep_alive_timeout(limits::KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)

@@ -3,6 +3,7 @@
 //! The joining program trusts only the digest in its token. It sends the secret only to a server whose chain contains
 //! the CA certificate with this digest.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rcgen::{CertificateParams, KeyPair};
@@ -91,15 +92,19 @@ pub enum JoinError {
 /// # Errors
 /// See [`JoinError`]; a refused token is a [`ClientError::Api`] with reason `Unauthorized` or `Forbidden`.
 pub async fn join(params: JoinParams) -> Result<Joined, JoinError> {
-    join_in_place_of(params, String::new()).await
+    join_in_place_of(params, String::new(), BTreeMap::new()).await
 }
 
 /// Joins the cluster and replaces a dead server, given by its name or id. That server is removed for good. With an
-/// empty `replaces`, this is [`join`].
+/// empty `replaces`, no server is replaced. The cluster refuses a server whose `settings` differ from its own.
 ///
 /// # Errors
 /// As [`join`].
-pub async fn join_in_place_of(params: JoinParams, replaces: String) -> Result<Joined, JoinError> {
+pub async fn join_in_place_of(
+    params: JoinParams,
+    replaces: String,
+    settings: BTreeMap<String, String>,
+) -> Result<Joined, JoinError> {
     let token = &params.token;
     if token.role != params.role {
         return Err(JoinError::WrongRole {
@@ -122,6 +127,8 @@ pub async fn join_in_place_of(params: JoinParams, replaces: String) -> Result<Jo
         subject_alt_names: params.subject_alt_names.clone(),
         replaces,
         installation: params.installation.clone(),
+        release: Some(trireme_proto::release::own().clone()),
+        settings,
     };
     // A repeated join is harmless for a node, and costs one unused Raft id for a server. The caller decides, so a lost
     // response is reported as an unknown outcome.

@@ -5,6 +5,7 @@
 //! servers and the tests use it.
 #![forbid(unsafe_code)]
 
+mod backups;
 mod bearer;
 mod channel;
 mod client;
@@ -18,8 +19,10 @@ pub mod kubeconfig;
 pub mod limits;
 mod outcome;
 mod plugin;
+pub mod programs;
 mod quorum;
 mod refusal;
+mod switcher;
 pub mod token;
 mod typed;
 mod watch;
@@ -34,5 +37,6 @@ pub use headers::{ActsAs, RequestHeaders};
 pub use join::{JoinError, JoinParams, Joined, join};
 pub use kubeconfig::{Endpoint, Kubeconfig, KubeconfigError, Overrides};
 pub use quorum::NoQuorum;
+pub use switcher::{Restarter, Switcher};
 pub use typed::{Api, DeleteOptions, Listed, TypedWatch, TypedWatchItem};
 pub use watch::{Watch, WatchItem};

@@ -78,3 +78,12 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
 /// Time after which the watch of a short-lived program fails if no server is available.
 pub const WATCH_PATIENCE: Duration = Duration::from_secs(60);
+
+/// Largest program that an upgrade accepts, in bytes.
+pub const PROGRAM_MAX_BYTES: u64 = 2 << 30;
+
+/// Size of the pieces in which a program travels, in bytes.
+pub const PROGRAM_CHUNK_BYTES: usize = 256 << 10;
+
+/// Time within which a new program must tell its release.
+pub const PROGRAM_DESCRIBE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -95,7 +95,7 @@ impl Plugin {
         }
     }
 
-    /// Runs the program. What it writes to standard error is for the user.
+    /// Runs the program. Its standard error goes to the user.
     pub(crate) fn run(&self) -> Result<Credential, String> {
         let PluginConfig {
             api_version,

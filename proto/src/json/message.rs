@@ -22,9 +22,6 @@ pub trait JsonMessage: Default {
     const FIELDS: &'static [&'static str];
 
     /// Writes the fields.
-    ///
-    /// # Errors
-    /// Those of the serializer.
     fn write_fields<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error>;
 
     /// Reads the value of the field `FIELDS[index]`.
@@ -40,9 +37,6 @@ pub trait JsonMessage: Default {
 }
 
 /// Writes a message, with `apiVersion` and `kind` first if it is a kind.
-///
-/// # Errors
-/// Those of the serializer.
 pub fn serialize_message<T: JsonMessage, S: Serializer>(message: &T, serializer: S) -> Result<S::Ok, S::Error> {
     let mut map = serializer.serialize_map(None)?;
     if let Some((api_version, kind)) = T::KIND {

@@ -25,15 +25,9 @@ pub trait JsonValue: Sized + Default {
     fn read<'de, D: Deserializer<'de>>(deserializer: D, context: &mut Context) -> Result<Self, D::Error>;
 
     /// Writes the value.
-    ///
-    /// # Errors
-    /// Those of the serializer.
     fn write<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error>;
 
     /// Writes an absent value that must not be omitted: an empty object for messages.
-    ///
-    /// # Errors
-    /// Those of the serializer.
     fn write_absent<S: Serializer>(serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_map(Some(0))?.end()
     }

@@ -33,6 +33,7 @@ const FLAG_KEYS_ONLY: u8 = 1;
 const FLAG_OPTIONS: u8 = 2;
 const TAG_RAISE_ALARM: u8 = 20;
 const TAG_CLEAR_ALARM: u8 = 21;
+const TAG_RAISE_VERSION: u8 = 22;
 
 /// Command for the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,6 +81,11 @@ pub enum Command {
         /// Affected member.
         member: u64,
     },
+    /// Raises the cluster version, unless it is that high already. Propose it only if all servers support the version.
+    RaiseVersion {
+        /// The version.
+        to: u32,
+    },
 }
 
 impl Command {
@@ -90,7 +96,10 @@ impl Command {
                 check::txn_limits(txn)?;
                 check::txn_shape(txn)?;
             }
-            Self::Compact { revision: _ } | Self::RaiseAlarm(_) | Self::ClearAlarm { .. } => {}
+            Self::Compact { revision: _ }
+            | Self::RaiseAlarm(_)
+            | Self::ClearAlarm { .. }
+            | Self::RaiseVersion { .. } => {}
             Self::LeaseGrant { id: _, ttl_s } => check::lease_ttl(*ttl_s)?,
             Self::LeaseRevoke { id, fence_term: _ } => check::lease_id(*id)?,
             Self::LeaseCheckpoint { entries, fence_term: _ } => check::lease_checkpoint(entries)?,
@@ -151,6 +160,10 @@ impl Command {
                 writer.byte(kind.tag());
                 writer.number(*member);
             }
+            Self::RaiseVersion { to } => {
+                writer.byte(TAG_RAISE_VERSION);
+                writer.number((*to).into());
+            }
         }
         writer.out.into()
     }
@@ -201,6 +214,9 @@ impl Command {
             TAG_CLEAR_ALARM => Self::ClearAlarm {
                 kind: AlarmKind::from_tag(reader.byte()?)?,
                 member: reader.number()?,
+            },
+            TAG_RAISE_VERSION => Self::RaiseVersion {
+                to: u32::try_from(reader.number()?).map_err(|_| DecodeError::Overflow)?,
             },
             tag => return Err(DecodeError::UnknownTag { what: "command", tag }),
         };

@@ -65,6 +65,11 @@ impl EntryHash {
         }
     }
 
+    pub(crate) fn version(&mut self, version: u32) {
+        self.digest.update([6u8]);
+        self.digest.update(version.to_be_bytes());
+    }
+
     pub(crate) fn finish(self) -> StateHash {
         let whole = self.digest.finalize();
         let mut hash = StateHash::default();

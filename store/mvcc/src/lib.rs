@@ -35,6 +35,7 @@ pub mod slice;
 pub mod snapshot;
 pub mod storage;
 pub mod types;
+pub mod version;
 mod view;
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use crate::read_cache::ReadCache;
 use crate::scan::{Overlay, scan};
 use crate::storage::{Storage, StorageError, StorageRead, WriteBatch};
 use crate::types::{Event, KeyRange, Lease, LeaseChange, Revision, Txn};
+use crate::version::ClusterVersion;
 use crate::view::View;
 
 pub use crate::meta::AppliedPosition;
@@ -225,6 +226,7 @@ impl<R: StorageRead> Step<'_, R> {
             }
             Some(Command::RaiseAlarm(alarm)) => self.raise_alarm(alarm, &mut hash),
             Some(Command::ClearAlarm { kind, member }) => self.clear_alarm(kind, member, &mut hash),
+            Some(Command::RaiseVersion { to }) => self.raise_version(to, position.index, &mut hash),
         };
         self.state.hash = hash.finish();
         self.state.position = Some(position);
@@ -384,6 +386,17 @@ impl<R: StorageRead> Step<'_, R> {
             hash.alarm(false, kind, member);
         }
         Outcome::Alarm(changed)
+    }
+
+    fn raise_version(&mut self, to: u32, index: u64, hash: &mut EntryHash) -> Outcome {
+        if to > self.state.version.number {
+            hash.version(to);
+            self.state.version = ClusterVersion {
+                number: to,
+                since_index: index,
+            };
+        }
+        Outcome::Version(self.state.version.number)
     }
 
     fn compact(&mut self, requested: Revision, hash: &mut EntryHash) -> Outcome {

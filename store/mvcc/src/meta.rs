@@ -11,10 +11,15 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::hash::StateHash;
 use crate::storage::{StorageError, StorageRead, Table, WriteBatch};
 use crate::types::{Event, EventKind, Revision};
+use crate::version::{ClusterVersion, FIRST_VERSION};
 
 /// The first format had no alarms and no counts of live keys.
 const FORMAT_WITHOUT_ALARMS: u8 = 1;
+/// Format of the first cluster version.
 const FORMAT: u8 = 2;
+/// Format of all later cluster versions. It starts with the revisions and the version, and the version defines the rest. So
+/// every release can name the version of a state that it cannot read.
+const FORMAT_WITH_VERSION: u8 = 3;
 const KEY_STATE: &[u8] = b"state";
 const KEY_REMOVED: &[u8] = b"removed";
 
@@ -47,6 +52,8 @@ pub struct State {
     pub alarms: Alarms,
     /// Size of the live data; `None` for a state of the first format that was not counted yet.
     pub live: Option<LiveStats>,
+    /// Cluster version.
+    pub version: ClusterVersion,
 }
 
 /// Revisions that a read must respect.
@@ -74,7 +81,7 @@ impl Revisions {
 /// Reads the format and the revisions, with which every format starts.
 fn read_revisions(reader: &mut Reader) -> Result<(u8, Revisions), DecodeError> {
     let format = reader.byte()?;
-    if format != FORMAT && format != FORMAT_WITHOUT_ALARMS {
+    if !matches!(format, FORMAT_WITHOUT_ALARMS | FORMAT | FORMAT_WITH_VERSION) {
         return Err(DecodeError::UnknownTag {
             what: "state format",
             tag: format,
@@ -82,6 +89,28 @@ fn read_revisions(reader: &mut Reader) -> Result<(u8, Revisions), DecodeError> {
     }
     let (revision, compacted) = (reader.signed()?, reader.signed()?);
     Ok((format, Revisions { revision, compacted }))
+}
+
+/// Reads the cluster version, which follows the revisions.
+fn read_version(reader: &mut Reader, format: u8) -> Result<ClusterVersion, DecodeError> {
+    if format != FORMAT_WITH_VERSION {
+        return Ok(ClusterVersion::default());
+    }
+    Ok(ClusterVersion {
+        number: u32::try_from(reader.number()?).map_err(|_| DecodeError::Overflow)?,
+        since_index: reader.number()?,
+    })
+}
+
+/// Reads only the cluster version of a state; `None` if the state has neither data nor a raised version.
+pub fn load_version(reader: &impl StorageRead) -> Result<Option<u32>, StorageError> {
+    let Some(bytes) = reader.get(Table::Meta, KEY_STATE)? else {
+        return Ok(None);
+    };
+    let mut reader = Reader::new(bytes);
+    let (format, revisions) = read_revisions(&mut reader).map_err(malformed)?;
+    let version = read_version(&mut reader, format).map_err(malformed)?.number;
+    Ok((version != FIRST_VERSION || revisions.revision != FIRST_REVISION).then_some(version))
 }
 
 fn malformed(error: DecodeError) -> StorageError {
@@ -128,6 +157,7 @@ impl Default for State {
             position: None,
             alarms: Alarms::default(),
             live: Some(LiveStats::default()),
+            version: ClusterVersion::default(),
         }
     }
 }
@@ -162,11 +192,17 @@ impl State {
             position,
             alarms,
             live,
+            version,
         } = self;
         let mut writer = Writer::default();
-        writer.byte(FORMAT);
+        let is_first = *version == ClusterVersion::default();
+        writer.byte(if is_first { FORMAT } else { FORMAT_WITH_VERSION });
         writer.signed(*revision);
         writer.signed(*compacted);
+        if !is_first {
+            writer.number(version.number.into());
+            writer.number(version.since_index);
+        }
         writer.slice(hash);
         writer.flag(position.is_some());
         if let Some(AppliedPosition { term, index, opaque }) = position {
@@ -186,6 +222,7 @@ impl State {
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let (format, Revisions { revision, compacted }) = read_revisions(&mut reader)?;
+        let version = read_version(&mut reader, format)?;
         let hash = StateHash::try_from(&reader.slice()?[..]).map_err(|_| DecodeError::Truncated)?;
         let position = if reader.flag()? {
             let (term, index) = (reader.number()?, reader.number()?);
@@ -216,6 +253,7 @@ impl State {
             position,
             alarms,
             live,
+            version,
         })
     }
 }
@@ -282,6 +320,10 @@ mod tests {
                 position,
                 alarms: Alarms::default(),
                 live: Some(LiveStats { keys: 7, bytes: 300 }),
+                version: ClusterVersion {
+                    number: 2,
+                    since_index: 800,
+                },
             };
             assert_eq!(State::decode(state.encode().into()).unwrap(), state);
             let storage = MemoryStorage::new();

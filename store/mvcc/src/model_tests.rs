@@ -142,6 +142,7 @@ impl Model {
                 Outcome::LeaseCheckpointed
             }
             Command::RaiseAlarm(_) | Command::ClearAlarm { .. } => panic!("the model knows no alarms"),
+            Command::RaiseVersion { .. } => panic!("the model knows no versions"),
         }
     }
 

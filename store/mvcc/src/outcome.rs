@@ -92,6 +92,8 @@ pub enum Outcome {
     LeaseCheckpointed,
     /// An alarm was raised or cleared; false if it was in that state already.
     Alarm(bool),
+    /// The cluster version after the entry.
+    Version(u32),
     /// The command was rejected.
     Refused(Refusal),
 }
@@ -111,6 +113,10 @@ impl Outcome {
             Self::Alarm(changed) => {
                 writer.byte(20);
                 writer.flag(*changed);
+            }
+            Self::Version(version) => {
+                writer.byte(22);
+                writer.number((*version).into());
             }
             Self::Refused(refusal) => {
                 writer.byte(3);
@@ -151,6 +157,7 @@ impl Outcome {
             1 => Self::Txn(read_txn(&mut reader, TXN_DEPTH_MAX)?),
             2 => Self::Compacted,
             20 => Self::Alarm(reader.flag()?),
+            22 => Self::Version(u32::try_from(reader.number()?).map_err(|_| DecodeError::Overflow)?),
             3 => Self::Refused(read_refusal(&mut reader)?),
             4 => Self::LeaseGranted {
                 id: reader.signed()?,

@@ -7,6 +7,7 @@
 //!
 //! Any server can create a backup. It reads a consistent view, so writes continue.
 
+mod aside;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
 mod read;
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::kv::{KvError, Revision};
 
+pub use aside::{AsideState, CommittedEntry};
 pub use read::{BackupError, BackupFile};
 pub(crate) use write::stream;
 

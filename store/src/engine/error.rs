@@ -9,6 +9,7 @@ use trireme_mvcc::outcome::Refusal;
 use trireme_mvcc::range::ReadError;
 use trireme_mvcc::snapshot::SnapshotError;
 use trireme_mvcc::storage::StorageError;
+use trireme_proto::release::UnsupportedVersion;
 
 use crate::kv::KvError;
 
@@ -43,6 +44,9 @@ pub enum EngineError {
         #[source]
         source: DecodeError,
     },
+    /// This program does not support the cluster version. The state is unchanged.
+    #[error(transparent)]
+    Version(#[from] UnsupportedVersion),
     /// Committed entries could not be applied.
     #[error("committed entries could not be applied")]
     Apply(#[from] ApplyError),

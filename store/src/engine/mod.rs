@@ -30,6 +30,7 @@ pub(crate) mod sliced;
 mod state_directory;
 mod usage;
 mod verify;
+pub(crate) mod version;
 
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
@@ -38,9 +39,10 @@ mod tests;
 
 pub use error::EngineError;
 pub use pinned::Pinned;
+pub(crate) use replica::import_into;
 pub use replica::{Engine, EngineOptions, Entry};
 pub use simulated::SimulatedStorage;
-pub(crate) use state_directory::current_state;
+pub(crate) use state_directory::{StateDirectory, current_state};
 pub use trireme_mvcc::command::Command;
 pub use trireme_mvcc::history::{HistoryBudget, HistoryChunk};
 pub use trireme_mvcc::machine::{Applied, AppliedPosition, Change};

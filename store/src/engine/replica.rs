@@ -18,6 +18,8 @@ use trireme_mvcc::read_cache::ReadCache;
 use trireme_mvcc::snapshot::{Exporter, Importer, SnapshotHeader};
 use trireme_mvcc::storage::{Storage, WriteBatch};
 use trireme_mvcc::types::Revision;
+use trireme_mvcc::version::ClusterVersion;
+use trireme_proto::release;
 
 use super::backend::Backend;
 use super::counts::Counts;
@@ -27,6 +29,7 @@ use super::limits::{BLOCK_CACHE_BYTES, BLOCKING_READS, WRITE_BUFFER_BYTES};
 use super::rocks::RocksStorage;
 use super::simulated::SimulatedStorage;
 use super::state_directory::StateDirectory;
+use super::version;
 use crate::engine::Command;
 use crate::faults::{self, Failpoint, Faults};
 use crate::flow_control::{FlowControl, FlowControlLimits};
@@ -125,6 +128,7 @@ impl Engine {
     }
 
     fn start(backend: Backend, location: Location) -> Result<Self, EngineError> {
+        version::check_state(release::own(), &backend)?;
         let storage = Arc::new(backend);
         let read_cache = Arc::new(ReadCache::new(READ_CACHE_BYTES));
         let machine = StateMachine::open_with(Arc::clone(&storage), Arc::clone(&read_cache))?;
@@ -172,6 +176,7 @@ impl Engine {
     /// [`EngineError`], fatal. Nothing of the chunk was applied.
     pub fn apply_chunk(&self, entries: impl IntoIterator<Item = Entry>) -> Result<Applied, EngineError> {
         let entries = entries.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?;
+        version::check_entries(release::own(), self.cluster_version().number, &entries)?;
         let compacted = self.compacted_revision();
         let mut machine = lock(&self.machine);
         let before = self.faults.stores_position_apart().then(|| machine.state().clone());
@@ -228,6 +233,11 @@ impl Engine {
     /// Oldest readable revision; 0 if nothing was compacted.
     pub fn compacted_revision(&self) -> Revision {
         self.state.load().compacted
+    }
+
+    /// Cluster version after the last applied chunk.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.state.load().version
     }
 
     /// Active alarms.
@@ -394,12 +404,13 @@ fn decode(entry: Entry) -> Result<machine::Entry, EngineError> {
 
 fn import(backend: &Backend, reader: &mut impl Read) -> Result<SnapshotHeader, EngineError> {
     let header = import_into(backend, reader)?;
+    version::check_state(release::own(), backend)?;
     backend.flush()?;
     Ok(header)
 }
 
 /// Imports a snapshot into an empty storage.
-pub(super) fn import_into<S: Storage>(storage: &S, reader: &mut impl Read) -> Result<SnapshotHeader, EngineError> {
+pub(crate) fn import_into<S: Storage>(storage: &S, reader: &mut impl Read) -> Result<SnapshotHeader, EngineError> {
     let mut importer = Importer::new(storage)?;
     let mut buffer = vec![0; SNAPSHOT_FRAME_BYTES];
     loop {

@@ -23,6 +23,9 @@ use super::replica::EngineOptions;
 
 /// Upper bound for the overhead of a row in a batch, in bytes.
 const ROW_OVERHEAD_BYTES: usize = 16;
+/// Format of RocksDB's files, which RocksDB reads since 8.6. Its default rises with its releases, and the previous release of
+/// this program could not open such files. Raise it only to a format that the previous release reads.
+const FILE_FORMAT_VERSION: i32 = 6;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const BLOCK_BYTES: usize = 16 << 10;
 const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
@@ -182,6 +185,7 @@ fn database_options() -> Options {
 
 fn family_options(table: Table, cache: &Cache, write_buffer_bytes: usize) -> Options {
     let mut blocks = BlockBasedOptions::default();
+    blocks.set_format_version(FILE_FORMAT_VERSION);
     blocks.set_block_cache(cache);
     blocks.set_block_size(BLOCK_BYTES);
     blocks.set_cache_index_and_filter_blocks(true);

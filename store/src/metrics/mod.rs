@@ -3,6 +3,7 @@
 //! Each component has one struct of metrics and registers it once. Frequent events update relaxed atomics. Other values
 //! are read when the metrics are collected.
 
+mod etcd;
 mod page;
 mod process;
 mod registry;
@@ -11,4 +12,5 @@ mod value;
 pub use page::{Family, Kind, Page};
 pub(crate) use process::ProcessMetrics;
 pub(crate) use registry::{Collect, Registry};
-pub(crate) use value::{Counter, Gauge, Histogram};
+pub(crate) use value::Gauge;
+pub use value::{Counter, Histogram};

@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use trireme_proto::prometheus;
+
 use super::value::{Counter, Gauge, Histogram};
 
 /// Type of a metric.
@@ -47,7 +49,7 @@ pub struct Page {
 
 impl Page {
     /// Content type of the text format.
-    pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+    pub const CONTENT_TYPE: &str = prometheus::CONTENT_TYPE;
 
     /// All metrics.
     pub fn families(&self) -> &[Family] {
@@ -102,12 +104,13 @@ impl Page {
         self.gauge(name, help, gauge.get() as f64);
     }
 
-    pub(crate) fn gauge(&mut self, name: &'static str, help: &'static str, value: f64) {
+    /// Adds a gauge.
+    pub fn gauge(&mut self, name: &'static str, help: &'static str, value: f64) {
         self.add(name, Kind::Gauge, help, vec![(String::new(), value)]);
     }
 
     /// Adds a gauge for each value of a label.
-    pub(crate) fn gauges<'a>(
+    pub fn gauges<'a>(
         &mut self,
         name: &'static str,
         help: &'static str,
@@ -118,7 +121,7 @@ impl Page {
     }
 
     /// Adds a counter for each value of a label.
-    pub(crate) fn counts<'a>(
+    pub fn counts<'a>(
         &mut self,
         name: &'static str,
         help: &'static str,
@@ -129,17 +132,9 @@ impl Page {
         self.add(name, Kind::Counter, help, labelled(label, values));
     }
 
-    pub(crate) fn histogram(&mut self, name: &'static str, help: &'static str, histogram: &Histogram) {
-        let read = histogram.read();
-        let mut samples: Vec<(String, f64)> = read
-            .buckets
-            .iter()
-            .map(|(bound, count)| (format!("_bucket{{le=\"{bound}\"}}"), *count as f64))
-            .collect();
-        samples.push(("_bucket{le=\"+Inf\"}".to_owned(), read.count as f64));
-        samples.push(("_sum".to_owned(), read.sum));
-        samples.push(("_count".to_owned(), read.count as f64));
-        self.add(name, Kind::Histogram, help, samples);
+    /// Adds a histogram without labels.
+    pub fn histogram(&mut self, name: &'static str, help: &'static str, histogram: &Histogram) {
+        self.add(name, Kind::Histogram, help, histogram.samples(""));
     }
 
     /// Adds a metric with its samples.
@@ -160,7 +155,7 @@ impl Page {
 fn labelled<'a>(label: &str, values: impl IntoIterator<Item = (&'a str, f64)>) -> Vec<(String, f64)> {
     let values = values.into_iter();
     values
-        .map(|(value, stands_at)| (format!("{{{label}=\"{value}\"}}"), stands_at))
+        .map(|(value, stands_at)| (format!("{{{}}}", prometheus::labels(&[(label, value)])), stands_at))
         .collect()
 }
 

@@ -2,15 +2,14 @@
 
 use std::fs;
 
+use trireme_proto::prometheus::{cpu_seconds, resident_bytes};
+
 use super::page::Page;
 use super::registry::Collect;
 
 /// Collects the metrics of this process.
 #[derive(Debug)]
 pub(crate) struct ProcessMetrics;
-
-/// Unit of processor time in `/proc`, per second.
-const TICKS_PER_SECOND: f64 = 100.0;
 
 impl Collect for ProcessMetrics {
     fn collect(&self, page: &mut Page) {
@@ -34,35 +33,16 @@ impl Collect for ProcessMetrics {
     }
 }
 
-/// Reads the resident memory from `/proc/PID/status`.
-fn resident_bytes(status: &str) -> f64 {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-    kilobytes.unwrap_or(0.0) * 1024.0
-}
-
-/// Reads the processor time from `/proc/PID/stat`.
-fn cpu_seconds(stat: &str) -> f64 {
-    // The program's name in parentheses may contain anything. User and system time are the 12th and 13th field after
-    // it.
-    let Some((_, fields)) = stat.rsplit_once(')') else {
-        return 0.0;
-    };
-    let ticks = fields.split_whitespace().skip(11).take(2);
-    ticks.filter_map(|field| field.parse::<f64>().ok()).sum::<f64>() / TICKS_PER_SECOND
+impl Page {
+    /// Adds the metrics of this process. Blocking.
+    pub fn add_process(&mut self) {
+        ProcessMetrics.collect(self);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn reads_what_the_kernel_writes() {
-        assert!((resident_bytes("Name:\tx\nVmRSS:\t  2048 kB\n") - 2_097_152.0).abs() < f64::EPSILON);
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194560 900 0 0 0 250 50 0 0 20 0 9 0 100 1 2 3";
-        assert!((cpu_seconds(stat) - 3.0).abs() < f64::EPSILON);
-        assert!(cpu_seconds("").abs() < f64::EPSILON);
-    }
 
     #[test]
     fn knows_this_process() {

@@ -5,15 +5,16 @@ use std::time::Duration;
 
 /// Value that only grows.
 #[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
+pub struct Counter(AtomicU64);
 
 impl Counter {
-    pub(crate) fn add(&self, count: u64) {
+    /// Adds to the value.
+    pub fn add(&self, count: u64) {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Returns the current value.
-    pub(crate) fn get(&self) -> u64 {
+    pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -56,7 +57,7 @@ impl Drop for GaugeGuard<'_> {
 
 /// Number of observations per bucket.
 #[derive(Debug)]
-pub(crate) struct Histogram {
+pub struct Histogram {
     /// Upper bounds of all buckets but the last, ascending.
     bounds: &'static [u64],
     counts: Box<[AtomicU64]>,
@@ -78,7 +79,7 @@ pub(crate) struct Distribution {
 
 impl Histogram {
     /// Creates a histogram of numbers.
-    pub(crate) fn of_numbers(bounds: &'static [u64]) -> Self {
+    pub fn of_numbers(bounds: &'static [u64]) -> Self {
         Self {
             bounds,
             counts: (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect(),
@@ -88,21 +89,45 @@ impl Histogram {
     }
 
     /// Creates a histogram of durations. Bounds are in microseconds; reports are in seconds.
-    pub(crate) fn of_durations(bounds_us: &'static [u64]) -> Self {
+    pub fn of_durations(bounds_us: &'static [u64]) -> Self {
         Self {
             divisor: 1_000_000,
             ..Self::of_numbers(bounds_us)
         }
     }
 
-    pub(crate) fn observe(&self, value: u64) {
+    /// Counts a number.
+    pub fn observe(&self, value: u64) {
         let range = self.bounds.partition_point(|bound| *bound < value);
         self.counts[range].fetch_add(1, Ordering::Relaxed);
         self.sum.fetch_add(value, Ordering::Relaxed);
     }
 
-    pub(crate) fn observe_duration(&self, duration: Duration) {
+    /// Counts a duration.
+    pub fn observe_duration(&self, duration: Duration) {
         self.observe(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX));
+    }
+
+    /// Returns the number of observations.
+    pub fn count(&self) -> u64 {
+        self.counts.iter().map(|range| range.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Returns the samples for a page. `labels` are the labels besides `le`, without braces.
+    pub fn samples(&self, labels: &str) -> Vec<(String, f64)> {
+        let read = self.read();
+        let (before_bound, alone) = match labels {
+            "" => (String::new(), String::new()),
+            _ => (format!("{labels},"), format!("{{{labels}}}")),
+        };
+        let buckets = read.buckets.iter();
+        let mut samples: Vec<(String, f64)> = buckets
+            .map(|(bound, count)| (format!("_bucket{{{before_bound}le=\"{bound}\"}}"), *count as f64))
+            .collect();
+        samples.push((format!("_bucket{{{before_bound}le=\"+Inf\"}}"), read.count as f64));
+        samples.push((format!("_sum{alone}"), read.sum));
+        samples.push((format!("_count{alone}"), read.count as f64));
+        samples
     }
 
     /// Returns the current value.

@@ -114,6 +114,7 @@ pub(crate) fn describe_command(command: &Command) -> (&'static str, String) {
             format!("{:?} of server {}: {}", alarm.kind, alarm.member, alarm.cause),
         ),
         Command::ClearAlarm { kind, member } => ("ClearAlarm", format!("{kind:?} of server {member}")),
+        Command::RaiseVersion { to } => ("RaiseVersion", format!("to cluster version {to}")),
     }
 }
 

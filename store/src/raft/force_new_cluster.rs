@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
+use tokio_util::sync::CancellationToken;
 use trireme_mvcc::types::{KeyRange, Op, RangeRequest, Revision, Txn};
 
 use super::identity::{Identity, IdentityError};
@@ -18,7 +19,7 @@ use super::membership::SERVER_ID_KEY;
 use super::state_machine::{decode_membership, encode_membership};
 use super::types::{LogEntry, LogId, MemberNode, RaftMembership, StoredMembership, Vote, log_id};
 use super::{config, verify};
-use crate::backup::{BackupError, BackupFile, BackupHeader};
+use crate::backup::{AsideState, BackupError, BackupHeader};
 use crate::engine::{AppliedPosition, Command, Engine, EngineError, EngineOptions, Entry, Outcome};
 use crate::{limits, quarantine};
 
@@ -122,28 +123,29 @@ pub async fn restore(
     node: MemberNode,
     removed: Vec<KeyRange>,
 ) -> Result<(BackupHeader, RecoveredCluster), RestoreError> {
-    if std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some()) {
-        let path = directory.to_owned();
-        return Err(RestoreError::NotEmpty { path });
-    }
-    let (file, state_dir) = (backup.to_owned(), config::state_dir(directory));
+    let (file, aside) = (backup.to_owned(), directory.to_owned());
+    let state = blocking(move || AsideState::open(&file, &aside, &CancellationToken::new())).await?;
+    restore_aside(state, cluster_id, node, removed).await
+}
+
+/// Creates a cluster of one from a restored state, in its directory, without the keys in `removed`.
+pub async fn restore_aside(
+    state: AsideState,
+    cluster_id: &str,
+    node: MemberNode,
+    removed: Vec<KeyRange>,
+) -> Result<(BackupHeader, RecoveredCluster), RestoreError> {
     let imported = blocking(move || {
-        let backup = BackupFile::open(&file)?;
-        let header = backup.header().clone();
-        let engine = Engine::open(&state_dir, EngineOptions::default()).map_err(ForceNewClusterError::from)?;
-        let snapshot = backup.snapshot().map_err(BackupError::from)?;
-        engine
-            .install(&mut std::io::BufReader::new(snapshot))
-            .map_err(|error| match error {
-                EngineError::Snapshot(_) => RestoreError::Backup(BackupError::Damaged("its state cannot be read")),
-                other => RestoreError::Write(other.into()),
-            })?;
+        let (directory, header) = state.close()?;
+        let engine = Engine::open(&config::state_dir(&directory), EngineOptions::default());
+        let engine = engine.map_err(ForceNewClusterError::from)?;
         if !removed.is_empty() {
             remove(&engine, removed)?;
         }
-        Ok::<_, RestoreError>((header, Arc::new(engine)))
+        Ok::<_, RestoreError>((directory, header, Arc::new(engine)))
     });
-    let (header, engine) = imported.await?;
+    let (directory, header, engine) = imported.await?;
+    let directory = directory.as_path();
     let mut log = LogStore::open(&config::log_dir(directory), limits::LOG_TAIL_CACHE_BYTES)
         .map_err(ForceNewClusterError::from)?;
     let former = Former {

@@ -32,14 +32,14 @@ pub(super) async fn call(
         })?;
     let left = deadline.saturating_duration_since(Instant::now());
     let timeout_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
-    let (lanes, commands) = commands
+    let (priority_levels, commands) = commands
         .into_iter()
         .map(|(level, command)| (level_to_wire(level), command))
         .unzip();
     let request = proto::ProposeRequest {
         commands,
         timeout_ms,
-        lanes,
+        priority_levels,
         pass_on: route.pass_on,
     };
     let mut request = tonic::Request::new(request);
@@ -100,9 +100,9 @@ pub(super) async fn pass_on(
 
 fn level_to_wire(level: PriorityLevel) -> i32 {
     match level {
-        PriorityLevel::System => proto::ProposalLane::System,
-        PriorityLevel::Users => proto::ProposalLane::Users,
-        PriorityLevel::Bulk => proto::ProposalLane::Bulk,
+        PriorityLevel::System => proto::ProposalLevel::System,
+        PriorityLevel::Users => proto::ProposalLevel::Users,
+        PriorityLevel::Bulk => proto::ProposalLevel::Bulk,
     }
     .into()
 }
@@ -110,12 +110,12 @@ fn level_to_wire(level: PriorityLevel) -> i32 {
 /// Reads the commands with their priority levels. The level defaults to `users`.
 pub(crate) fn commands_from_wire(request: proto::ProposeRequest) -> Vec<(PriorityLevel, Bytes)> {
     let levels = request
-        .lanes
+        .priority_levels
         .into_iter()
-        .map(|level| match proto::ProposalLane::try_from(level) {
-            Ok(proto::ProposalLane::System) => PriorityLevel::System,
-            Ok(proto::ProposalLane::Bulk) => PriorityLevel::Bulk,
-            Ok(proto::ProposalLane::Unspecified | proto::ProposalLane::Users) | Err(_) => PriorityLevel::Users,
+        .map(|level| match proto::ProposalLevel::try_from(level) {
+            Ok(proto::ProposalLevel::System) => PriorityLevel::System,
+            Ok(proto::ProposalLevel::Bulk) => PriorityLevel::Bulk,
+            Ok(proto::ProposalLevel::Unspecified | proto::ProposalLevel::Users) | Err(_) => PriorityLevel::Users,
         });
     levels
         .chain(std::iter::repeat(PriorityLevel::Users))
@@ -168,11 +168,11 @@ mod tests {
 
     #[test]
     fn priority_levels_survive_the_wire_and_default_to_users() {
-        let check = |lanes: Vec<i32>, expected: [PriorityLevel; 3]| {
+        let check = |priority_levels: Vec<i32>, expected: [PriorityLevel; 3]| {
             let request = proto::ProposeRequest {
                 commands: ["a", "b", "c"].map(Bytes::from).to_vec(),
                 timeout_ms: 1,
-                lanes,
+                priority_levels,
                 pass_on: false,
             };
             let read = commands_from_wire(request);

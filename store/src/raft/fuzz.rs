@@ -231,7 +231,7 @@ pub fn peer_message_seeds() -> Vec<Vec<u8>> {
             proto::ProposeRequest {
                 commands,
                 timeout_ms: 10_000,
-                lanes: vec![proto::ProposalLane::Bulk.into()],
+                priority_levels: vec![proto::ProposalLevel::Bulk.into()],
                 pass_on: false,
             }
             .encode_to_vec()

@@ -123,7 +123,7 @@ pub(crate) async fn watch_space(node: Arc<Node>, stop: CancellationToken) {
         reserve = back;
         match space {
             Ok(space) => {
-                node.space.send_replace(space);
+                node.space.send_replace(node.full_disk.apply(space));
             }
             Err(error) => tracing::warn!(%error, "cannot read the free disk space"),
         }

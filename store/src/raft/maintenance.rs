@@ -4,6 +4,7 @@
 //! compactions.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use trireme_mvcc::command::Command;
 use trireme_mvcc::outcome::Outcome;
+use trireme_proto::release::UNSUPPORTED_VERSION;
 
 use super::node::Node;
 use super::outgoing::LogStatus;
@@ -32,6 +34,7 @@ pub(crate) struct MaintenanceTask {
     node: Arc<Node>,
     flushed_at: Instant,
     bytes_at_snapshot: u64,
+    index_at_snapshot: u64,
 }
 
 impl MaintenanceTask {
@@ -40,6 +43,7 @@ impl MaintenanceTask {
             node,
             flushed_at: Instant::now(),
             bytes_at_snapshot: 0,
+            index_at_snapshot: 0,
         }
     }
 
@@ -65,7 +69,10 @@ impl MaintenanceTask {
                         storage_failed(&self.node.gate, &what);
                     }
                     _ = compaction.tick() => self.compact_history().await,
-                    _ = upkeep.tick() => self.maintain_state().await,
+                    _ = upkeep.tick() => {
+                        self.maintain_state().await;
+                        self.purge_older_version().await;
+                    }
                     _ = log_size.tick() => self.purge_large_log().await,
                 }
             };
@@ -80,11 +87,12 @@ impl MaintenanceTask {
     async fn compact_history(&mut self) {
         let node = &self.node;
         let (revision, compacted) = (node.engine.revision(), node.engine.compacted_revision());
+        let retention = *node.retention.lock().unwrap_or_else(PoisonError::into_inner);
         let expendable = {
             let mut clock = node.history.lock().unwrap_or_else(PoisonError::into_inner);
             let now = Instant::now();
             clock.note(now, revision, compacted);
-            clock.expendable(now, revision, node.config.retention)
+            clock.expendable(now, revision, retention.unwrap_or(node.config.retention))
         };
         let leads = node.views.leadership.borrow().is_some();
         let Some(target) = expendable.filter(|target| leads && *target > compacted) else {
@@ -125,6 +133,28 @@ impl MaintenanceTask {
         }
         self.bytes_at_snapshot = bytes;
         let index = node.applied_index();
+        // Entries that backups still need stay for one more round, so the log is at most twice as large.
+        let archived = node.archived_index.load(Ordering::Relaxed);
+        let purged = index.min(archived.max(self.index_at_snapshot));
+        self.index_at_snapshot = index;
+        self.purge(index, purged).await;
+    }
+
+    /// Flushes the state and purges the log after a change of the cluster version. The next release does not support the older
+    /// version, so neither a restart nor a new server may need its entries.
+    async fn purge_older_version(&self) {
+        let node = &self.node;
+        let index = node.engine.cluster_version().since_index;
+        let is_due =
+            index > 0 && (node.log.first_index()..=node.archived_index.load(Ordering::Relaxed)).contains(&index);
+        if is_due && !node.holds_log(node.log.counters().read().bytes) {
+            self.purge(index, index).await;
+        }
+    }
+
+    /// Takes a snapshot that includes `index`, and purges the log up to `purged`.
+    async fn purge(&self, index: u64, purged: u64) {
+        let node = &self.node;
         let reached = async {
             node.raft
                 .trigger()
@@ -135,18 +165,18 @@ impl MaintenanceTask {
                 .wait(Some(SNAPSHOT_WAIT))
                 .metrics(
                     |metrics| metrics.snapshot.is_some_and(|id| id.index >= index),
-                    "the log is large",
+                    "a snapshot before the purge",
                 )
                 .await
                 .map_err(|error| error.to_string())?;
             node.raft
                 .trigger()
-                .purge_log(index)
+                .purge_log(purged)
                 .await
                 .map_err(|error| error.to_string())
         };
         if let Err(error) = reached.await {
-            tracing::warn!(error, "cannot purge the large log yet");
+            tracing::warn!(error, "cannot purge the log yet");
         }
     }
 }
@@ -187,6 +217,11 @@ pub(crate) fn storage_failed(gate: &Gate, error: &str) {
     if quarantine::is_damage(error) {
         gate.close(error);
         return;
+    }
+    if let Some(start) = error.find(UNSUPPORTED_VERSION) {
+        eprintln!("trireme: this server stops: {}", &error[start..]);
+        // `exit` would destroy the globals of RocksDB while its threads run.
+        std::process::abort();
     }
     tracing::error!(
         error,

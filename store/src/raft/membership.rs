@@ -76,16 +76,14 @@ pub(crate) async fn finish_changes(node: Arc<Node>, stop: CancellationToken) {
     loop {
         let round = async {
             ticks.tick().await;
-            let joint = {
-                let metrics = node.raft.metrics();
-                let metrics = metrics.borrow_watched();
-                metrics.membership_config.membership().get_joint_config().len() > 1
-            };
-            if !joint || node.views.leadership.borrow().is_none() {
+            if !node.is_joint() || node.views.leadership.borrow().is_none() {
                 return;
             }
             // A running change on this server holds the lock and completes by itself.
             let _one_at_a_time = node.membership_change.lock().await;
+            if !node.is_joint() {
+                return;
+            }
             let none = ChangeMembers::AddVoterIds(BTreeSet::new());
             match node.raft.change_membership(none, false).await {
                 Ok(_) => tracing::info!("completed a membership change of an earlier leader"),
@@ -194,6 +192,20 @@ impl Node {
         let metrics = metrics.borrow_watched();
         let nodes = metrics.membership_config.membership().nodes();
         nodes.filter(|(other, _)| **other != id).count()
+    }
+
+    fn is_joint(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.membership().get_joint_config().len() > 1
+    }
+
+    /// Returns true once the log has this server's removal. The view may not show it yet.
+    fn is_leaving(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let mut nodes = metrics.membership_config.membership().nodes();
+        !nodes.any(|(id, _)| *id == self.config.server_id)
     }
 
     async fn change_as_leader(&self, change: &Change) -> Result<u64, LeaderError> {
@@ -324,6 +336,10 @@ impl Node {
     }
 
     async fn commit_change(&self, id: u64, change: ChangeMembers<u64, MemberNode>) -> Result<u64, LeaderError> {
+        // A removed leader keeps its role for a moment. openraft accepts a change from it, against its own invariant.
+        if self.is_leaving() {
+            return Err(LeaderError::NotLeader("this server was removed".into()));
+        }
         // `retain` is false so that a removed voter does not stay as a learner.
         match self.raft.change_membership(change, false).await {
             Ok(_) => Ok(id),

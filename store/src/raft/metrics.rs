@@ -159,20 +159,22 @@ fn consensus(node: &Node, page: &mut Page) {
         )
     };
     let is = |yes: bool| f64::from(u8::from(yes));
+    // Without a majority, the view keeps its last leader.
+    let is_current = *node.contact.borrow();
     page.gauge("trireme_store_raft_term", "The term of consensus.", view.term as f64);
     page.gauge(
         "trireme_store_raft_is_leader",
-        "Whether this server leads.",
-        is(view.role == Role::Leader),
+        "1 if this server leads and reaches a majority.",
+        is(is_current && view.role == Role::Leader),
     );
     page.gauge(
         "trireme_store_raft_has_leader",
-        "Whether this server knows of a leader.",
-        is(view.leader.is_some()),
+        "1 if a leader keeps this server up to date.",
+        is(is_current && view.leader.is_some()),
     );
     page.counter(
         "trireme_store_raft_leader_changes_total",
-        "How often this server saw another server lead than before, the first one included.",
+        "Changes of the leader that this server saw, the first leader included.",
         &node.views.leader_changes,
     );
     page.gauge(
@@ -204,7 +206,7 @@ fn consensus(node: &Node, page: &mut Page) {
     let taken = limits::PROPOSALS_IN_FLIGHT_BYTES / limits::PROPOSAL_MIN_BYTES - free;
     page.gauge(
         "trireme_store_proposals_in_flight_bytes",
-        "What the writes under way count for against the bound on them.",
+        "Size of the writes in flight, as their limit counts it.",
         (taken * limits::PROPOSAL_MIN_BYTES) as f64,
     );
 }
@@ -251,7 +253,7 @@ fn state(node: &Node, page: &mut Page) {
     );
     page.gauge(
         "trireme_store_history_bytes",
-        "What the history and the index take beside what is live, estimated.",
+        "Estimated size of the history and the index, without live data.",
         used.content_bytes.saturating_sub(used.live_bytes) as f64,
     );
     page.gauge(
@@ -261,7 +263,7 @@ fn state(node: &Node, page: &mut Page) {
     );
     page.gauge(
         "trireme_store_database_bytes",
-        "What the state's database takes on disk and in memory.",
+        "Size of the state's database on disk and in memory.",
         used.database_bytes as f64,
     );
 }
@@ -292,7 +294,7 @@ fn log(node: &Node, page: &mut Page) {
     );
     page.histogram(
         "trireme_store_log_sync_seconds",
-        "How long each write of the log and its sync took.",
+        "Duration of each write of the log, with its sync.",
         &counters.sync_times,
     );
 }
@@ -321,7 +323,7 @@ fn flow_control(node: &Node, page: &mut Page) {
     );
     page.counts(
         "trireme_store_lane_admitted_total",
-        "How often a request was given a seat, by priority level; large ones once a slice.",
+        "Requests that were given a seat, by priority level; large ones count once a slice.",
         "lane",
         each(|usage| usage.admitted),
     );
@@ -347,12 +349,12 @@ fn trouble(node: &Node, page: &mut Page) {
     );
     page.gauge(
         "trireme_store_quarantined",
-        "Whether this server is quarantined because its data is damaged.",
+        "1 if this server is quarantined because its data is damaged.",
         f64::from(u8::from(node.gate.cause().is_some())),
     );
     page.gauge(
         "trireme_store_space_left_bytes",
-        "What this server's disk has left.",
+        "Free space on this server's disk.",
         node.space.borrow().free_bytes as f64,
     );
 }

@@ -7,6 +7,7 @@ mod announce;
 mod appends;
 mod batch;
 mod batch_delay;
+mod committed;
 mod config;
 mod contact;
 mod force_new_cluster;
@@ -53,6 +54,7 @@ pub(crate) use self::config::{log_dir, snapshots_dir, state_dir};
 pub use self::contact::{CLUSTER_REPLACED, REMOVED};
 pub use self::force_new_cluster::{
     ForceNewClusterError, RecoverError, RecoveredCluster, RestoreError, SurvivingReplica, inspect, recover, restore,
+    restore_aside,
 };
 pub use self::identity::{Identity, IdentityError};
 pub(crate) use self::lease::{LeaseQuestion, LeaseTime};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ use super::pool::{PeerConnector, PeerPool};
 use super::progress::ProgressClock;
 use super::read_index::{ReadIndexer, ReadWaiter};
 use super::renewals::RenewingLeases;
-use super::retention::HistoryClock;
+use super::retention::{HistoryClock, Retention};
 use super::route::Routes;
 use super::snapshot;
 use super::snapshot_slot::SnapshotSlot;
@@ -42,7 +43,7 @@ use crate::kv::KvError;
 use crate::limits;
 use crate::metrics::{ProcessMetrics, Registry};
 use crate::quarantine::{self, Gate};
-use crate::space::DiskSpace;
+use crate::space::{DiskSpace, FullDiskSimulation};
 use crate::watch::Hub;
 
 /// Error while opening a store.
@@ -121,8 +122,13 @@ pub(crate) struct Node {
     pub(crate) samples: Arc<Mutex<Samples>>,
     /// Free disk space.
     pub(crate) space: watch::Sender<DiskSpace>,
+    pub(crate) full_disk: Arc<FullDiskSimulation>,
     /// Age of the history.
     pub(crate) history: Mutex<HistoryClock>,
+    /// Retention that replaces the configured one.
+    pub(crate) retention: Mutex<Option<Retention>>,
+    /// Index up to which the log is in the segments of backups; `u64::MAX` if this server writes none.
+    pub(crate) archived_index: AtomicU64,
     /// Time of the last progress.
     pub(crate) progress: ProgressClock,
     pub(crate) proposal_metrics: Arc<ProposalMetrics>,
@@ -286,7 +292,10 @@ impl Node {
             gate,
             samples,
             space: watch::Sender::default(),
+            full_disk: Arc::default(),
             history: Mutex::default(),
+            retention: Mutex::default(),
+            archived_index: AtomicU64::new(u64::MAX),
             progress: ProgressClock::default(),
             proposal_metrics: Arc::default(),
             read_metrics: Arc::default(),
@@ -314,8 +323,8 @@ impl Node {
         Ok(node)
     }
 
-    /// Makes this server the only member of a new cluster. Does nothing if it is a member already.
-    pub(crate) async fn bootstrap(&self) -> Result<(), OpenError> {
+    /// Makes this server the only member of a new cluster. Returns false if it is a member already.
+    pub(crate) async fn bootstrap(&self) -> Result<bool, OpenError> {
         let failed = |error: String| OpenError::Start(error);
         if self
             .raft
@@ -323,12 +332,13 @@ impl Node {
             .await
             .map_err(|error| failed(error.to_string()))?
         {
-            return Ok(());
+            return Ok(false);
         }
         let members: BTreeMap<u64, MemberNode> = BTreeMap::from([(self.config.server_id, self.config.node.clone())]);
         self.raft
             .initialize(members)
             .await
+            .map(|()| true)
             .map_err(|error| failed(error.to_string()))
     }
 

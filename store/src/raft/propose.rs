@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use trireme_mvcc::command::Command;
 use trireme_mvcc::outcome::Outcome;
+use trireme_proto::release;
 
 use super::batch::Proposal;
 use super::messages;
@@ -24,7 +25,6 @@ use crate::{limits, request_id};
 pub(crate) enum ProposalOutcome {
     /// The command was applied.
     Applied {
-        /// Log index.
         log_index: u64,
         /// Result of the state machine.
         outcome: Outcome,
@@ -170,6 +170,9 @@ impl Node {
 pub(super) fn check(command: &Bytes) -> Result<(), String> {
     let refused = |why: &dyn std::fmt::Display| format!("the leader rejected the command: {why}");
     let command = Command::decode(command.clone()).map_err(|error| refused(&error))?;
+    if let Command::RaiseVersion { to } = &command {
+        release::own().supports(*to).map_err(|error| refused(&error))?;
+    }
     command.check().map_err(|error| refused(&error))
 }
 

@@ -92,7 +92,6 @@ pub(crate) struct Reply {
 pub(crate) struct LogEntry {
     /// Term and index.
     pub(crate) log_id: LogId,
-    /// Payload.
     pub(crate) payload: Payload,
     /// Encoded entry, once created.
     #[serde(skip)]

@@ -66,7 +66,6 @@ pub(crate) enum Delivery {
     Events {
         /// Watcher id.
         id: u64,
-        /// Events.
         events: Vec<EventRef>,
         /// The watcher now has all changes up to this revision.
         progress: Revision,

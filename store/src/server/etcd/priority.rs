@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn every_other_call_has_its_lane() {
+    fn every_other_call_has_its_level() {
         for (call, level) in [
             (Call::Small, PriorityLevel::Users),
             (Call::KeepAlive, PriorityLevel::System),

@@ -16,7 +16,6 @@ use crate::kv::{
 
 /// Created or existing key below a name.
 pub(super) struct CreatedKey {
-    /// Session key.
     pub(super) session_key: SessionKey,
     /// Revision of the transaction that created or found it.
     pub(super) revision: Revision,
