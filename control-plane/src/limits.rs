@@ -6,6 +6,9 @@ use std::time::Duration;
 /// Largest object, as stored, in bytes.
 pub const OBJECT_MAX_BYTES: usize = 1_536 << 10;
 
+/// Part of [`OBJECT_MAX_BYTES`] that only a deleted object may use. A deletion adds a time, a finalizer and a condition.
+pub const DELETION_RESERVE_BYTES: usize = 4 << 10;
+
 /// Pause before data keys are read or applied again after a failure.
 pub const DATA_KEY_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -32,6 +35,9 @@ pub const OPTIONS_MAX_BYTES: usize = 512 << 10;
 
 /// Longest patch in an error message, in bytes.
 pub const PATCH_SHOWN_BYTES: usize = 1 << 10;
+
+/// Maximum number of pods that are checked when their namespace begins to enforce a Pod Security Standard. Value of Kubernetes.
+pub const POD_SECURITY_CHECKED_PODS_MAX: usize = 3_000;
 
 /// Maximum number of warnings in one response.
 pub const WARNINGS_MAX: usize = 32;
@@ -101,6 +107,9 @@ pub const ENCODE_CHUNK_ITEMS: usize = 256;
 /// Maximum number of attempts of an update without precondition.
 pub const WRITE_ATTEMPTS_MAX: usize = 64;
 
+/// Maximum number of attempts in which a new service or node guesses free addresses. Later attempts read all that are taken.
+pub const CLAIM_GUESSES_MAX: usize = 32;
+
 /// Maximum number of attempts of an eviction whose pod or budget changes.
 pub const EVICTION_ATTEMPTS_MAX: usize = 20;
 
@@ -167,6 +176,8 @@ pub const REQUESTED_SHORT_VALIDITY: Duration = Duration::from_secs(8 * 3_600);
 
 /// Certificates are renewed when less than one part in this many of their validity is left.
 pub const RENEW_LAST_SHARE: u32 = 3;
+/// Each certificate is renewed earlier than that by up to one part in this many of its validity.
+pub const RENEW_SPREAD_SHARE: u32 = 10;
 
 /// Largest certificate request, in bytes of PEM.
 pub const CSR_MAX_BYTES: usize = 16 << 10;
@@ -261,11 +272,20 @@ pub const PERMISSIONS_WAIT: Duration = Duration::from_secs(1);
 /// Interval at which a long request checks whether the account of its token still exists.
 pub const CREDENTIALS_CHECK_PERIOD: Duration = Duration::from_secs(30);
 
+/// Time in which a stream into a pod can tell its client that the permission has ended. Then its connection is closed.
+pub const PERMISSION_END_GRACE: Duration = Duration::from_millis(500);
+
 /// Retry delay for a request whose priority level has no seats.
 pub const CLOSED_LEVEL_RETRY: Duration = Duration::from_secs(1);
 
 /// Records that wait for the audit file, in bytes. Further ones are dropped.
 pub const AUDIT_BUFFER_BYTES: usize = 8 << 20;
+
+/// Audit records of failed requests without valid credentials that a server writes at once, in bytes. Further ones are dropped.
+pub const AUDIT_STRANGERS_BURST_BYTES: usize = 1 << 20;
+
+/// Such records that it writes in the long run, in bytes per second. They need six days to fill all audit files.
+pub const AUDIT_STRANGERS_BYTES_PER_SECOND: usize = 512;
 
 /// Time for which audit records are gathered before they are written.
 pub const AUDIT_WRITE_PERIOD: Duration = Duration::from_millis(100);
@@ -310,6 +330,12 @@ const _: () = assert!(CONVERSION_REQUEST_BYTES + OBJECT_MAX_BYTES < WEBHOOK_RESP
 /// Time limit for a webhook that converts objects, in seconds.
 pub const CONVERSION_TIMEOUT_SECONDS: u64 = 30;
 
+/// Time for which a server collects the results of calls to conversion webhooks, before it reports them in definitions.
+pub const CONVERTER_REPORT_PAUSE: Duration = Duration::from_secs(1);
+
+/// Longest pause between two such reports of one server in one definition. The pause doubles with each report.
+pub const CONVERTER_REPORT_PAUSE_MAX: Duration = Duration::from_secs(120);
+
 /// Number of events of one watch whose objects are converted at the same time.
 pub const CONVERTED_EVENTS_CONCURRENT: usize = 16;
 
@@ -328,8 +354,14 @@ pub const AGGREGATED_RESOURCES_PERIOD: Duration = Duration::from_secs(60);
 /// Interval at which the leader checks whether aggregated API servers still answer. Value of Kubernetes.
 pub const AGGREGATED_CHECK_PERIOD: Duration = Duration::from_secs(30);
 
-/// Pause before the leader asks an aggregated API server again that does not answer.
+/// Pause before the leader asks an aggregated API server again that does not answer, or has objects left to delete.
 pub const AGGREGATED_RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Number of namespaces whose objects aggregated API servers delete at the same time.
+pub const AGGREGATED_SWEEPS_CONCURRENT: usize = 8;
+
+/// Number of objects of one resource that are read from an aggregated API server at a time, to delete them.
+pub const AGGREGATED_DELETIONS_PER_ROUND: usize = 100;
 
 /// Number of times that an aggregated API server is asked at once, as one of its pods may be ill.
 pub const AGGREGATED_CHECKS: usize = 3;
@@ -558,6 +590,9 @@ pub const RECONCILE_RETRY_MAX_MS: u64 = 10_000;
 /// Maximum number of concurrent reconciles.
 pub const RECONCILES_CONCURRENT: usize = 64;
 
+/// Number of reconciles after which the controllers let other tasks run.
+pub const RECONCILES_PER_TURN: usize = 128;
+
 /// Maximum number of concurrent writes of one reconcile or scheduling pass.
 pub const LOOP_WRITES_CONCURRENT: usize = 128;
 
@@ -607,10 +642,271 @@ pub const ETCD_ANNOUNCE_RETRY: Duration = Duration::from_millis(500);
 /// Pause between requests of a learner to become a voter.
 pub const PROMOTION_RETRY: Duration = Duration::from_millis(50);
 
+/// Number of servers that take a backup in each period.
+pub const BACKUP_COPIES: usize = 2;
+/// Interval at which a server reads the schedule and the reports about backups.
+pub const BACKUP_CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// Time after its start at which a server takes the first backup of a cluster with the default schedule.
+pub const BACKUP_FIRST_AFTER: Duration = Duration::from_secs(30 * 60);
+/// Shortest time between two scheduled backups.
+pub const BACKUP_PERIOD_MIN: Duration = Duration::from_secs(5);
+/// Longest time between two scheduled backups.
+pub const BACKUP_PERIOD_MAX: Duration = Duration::from_secs(31 * 86_400);
+/// Longest time between two log segments.
+pub const BACKUP_LOG_PERIOD_MAX: Duration = Duration::from_secs(3_600);
+/// Maximum number of backups that a retention may keep.
+pub const BACKUPS_KEPT_MAX: usize = 100;
+/// Longest time by which each server's backup follows that of the previous server.
+pub const BACKUP_STAGGER_MAX: Duration = Duration::from_secs(5 * 60);
+/// Pause after a failed backup, and between backups that mend a gap in the saved log.
+pub const BACKUP_RETRY_PAUSE: Duration = Duration::from_secs(5 * 60);
+/// Pause after a failure of the bucket, or while the cluster cannot respond.
+pub const BACKUP_SHORT_RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// Longest interval at which a server applies the retention.
+pub const BACKUP_PRUNE_PERIOD: Duration = Duration::from_secs(60);
+/// Time by which a backup may be in the future and still count, in milliseconds.
+pub const BACKUP_CLOCK_SKEW_MS: i64 = 60_000;
+/// Periods without a verified backup after which the alarm `BackupStale` is raised.
+pub const BACKUP_STALE_PERIODS: i64 = 2;
+/// Longest time after a change of the schedule without this alarm, in milliseconds.
+pub const BACKUP_STALE_GRACE_MS: i64 = 600_000;
+/// Free bytes that writes of backups leave on the disk, in addition to the size of the state.
+pub const BACKUP_FREE_MIN_BYTES: u64 = 512 << 20;
+/// Free bytes below which old backups are deleted.
+pub const BACKUP_EVICTION_FREE_BYTES: u64 = 384 << 20;
+/// Backups and log segments use at most this fraction (1/n) of their disk, except for the newest backup.
+pub const BACKUP_DISK_SHARE: u64 = 10;
+/// Interval at which a server notes how far it has applied the log: the precision of a restore to a point in time.
+pub const BACKUP_MARK_PERIOD: Duration = Duration::from_millis(100);
+/// Maximum number of such marks in a log segment.
+pub const BACKUP_MARKS_MAX: usize = 50_000;
+/// Number of log entries with which a segment is written before its time.
+pub const BACKUP_SEGMENT_ENTRIES: u64 = 5_000;
+/// Bytes of log entries with which a segment is written before its time.
+pub const BACKUP_SEGMENT_BYTES: u64 = 64 << 20;
+/// Maximum size of the header or of one entry in a log segment, in bytes.
+pub const BACKUP_SEGMENT_MESSAGE_MAX_BYTES: usize = trireme_store::limits::COMMAND_BYTES + (1 << 10);
+/// Bytes of content in one frame of a sealed file.
+pub const SEALED_FRAME_BYTES: usize = 1 << 20;
+/// Maximum size of the header of a sealed file, in bytes.
+pub const SEALED_HEADER_MAX_BYTES: usize = 64 << 10;
+/// Bytes of a file in one request to a bucket. S3 allows 10,000 parts of at least 5 MiB.
+pub const BUCKET_PART_BYTES: u64 = 8 << 20;
+/// Timeout of one request to a bucket.
+pub const BUCKET_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+/// Timeout for trying a new bucket. Clients wait 30 s for the response.
+pub const BUCKET_PROBE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Attempts of a request to a bucket whose failure may be brief.
+pub const BUCKET_ATTEMPTS: usize = 3;
+/// Pause between these attempts.
+pub const BUCKET_RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// Maximum number of pages in the listing of a bucket. A page has up to 1,000 files.
+pub const BUCKET_LIST_PAGES_MAX: usize = 500;
+/// Maximum length of the URL of a bucket or of its service, in bytes.
+pub const BUCKET_URL_MAX_BYTES: usize = 512;
+
+const _: () = assert!(BACKUP_SEGMENT_ENTRIES < trireme_store::limits::LOG_KEEP_ENTRIES);
+const _: () = assert!(BACKUP_SEGMENT_BYTES < trireme_store::limits::LOG_MAX_BYTES);
+const _: () = assert!(BACKUP_EVICTION_FREE_BYTES < BACKUP_FREE_MIN_BYTES);
+const _: () = assert!(
+    BACKUP_EVICTION_FREE_BYTES > trireme_store::limits::SPACE_LOW_BYTES * trireme_store::limits::SPACE_ENOUGH_FACTOR
+);
+
 /// Interval at which servers look for the next step of a replacement of the certificate authority.
 pub const AUTHORITY_CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// Interval at which a server checks whether its certificate is due for renewal.
 pub const CERTIFICATE_CHECK_PERIOD: Duration = Duration::from_secs(3_600);
 
+/// Longest fault of a drill.
+pub const DRILL_MAX: Duration = Duration::from_secs(30);
+/// Time after the end of a fault in which no other drill starts, unless the administrator has ended this one.
+pub const DRILL_RECOVERY: Duration = Duration::from_secs(30);
+/// Time between the response to a drill and the kill.
+pub const DRILL_KILL_DELAY: Duration = Duration::from_millis(200);
+/// Smallest number of voters for a drill.
+pub const DRILL_VOTERS_MIN: u32 = 3;
+/// Greatest age of the last verified backup for a drill.
+pub const DRILL_BACKUP_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// Number of spans that wait for their export. Further ones are dropped.
+pub const TRACE_QUEUE_SPANS: usize = 4_096;
+/// Number of exported spans within one request or reconcile.
+pub const TRACE_STEPS_MAX: usize = 32;
+/// Longest field of an exported span, in bytes.
+pub const TRACE_FIELD_MAX_BYTES: usize = 512;
+
+/// Duration of a CPU profile, unless the request names one.
+pub const PROFILE_DEFAULT: Duration = Duration::from_secs(30);
+/// Longest CPU profile.
+pub const PROFILE_MAX: Duration = Duration::from_secs(120);
+/// Samples of a CPU profile for each second of CPU time. Not 100, so that they do not coincide with timers.
+pub const PROFILE_SAMPLES_PER_SECOND: i32 = 99;
+
 const _: () = assert!(2 * trireme_store::limits::PEER_MESSAGE_BYTES <= CONNECTION_UNFINISHED_BYTES);
 const _: () = assert!(2 * CONNECTION_UNFINISHED_BYTES <= PORT_UNFINISHED_BYTES);
+
+/// Maximum number of versions in one page of an object's history.
+pub const HISTORY_PAGE_VERSIONS: usize = 200;
+
+/// Size at which a page of an object's history ends, in bytes.
+pub const HISTORY_PAGE_BYTES: usize = 2 << 20;
+
+/// Timeout for finding the deletions of an object in the history.
+pub const HISTORY_SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Shortest history that a cluster accepts. Paged lists need it.
+pub const HISTORY_AGE_MIN: Duration = Duration::from_secs(10);
+
+/// Pause after a failure to read or store the cluster's settings.
+pub const SETTINGS_RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Size of the log that a server keeps in memory, in bytes.
+pub const RECENT_LOG_BYTES: usize = 1 << 20;
+
+/// Longest line of that log, in bytes. The rest of a line is dropped.
+pub const RECENT_LOG_LINE_BYTES: usize = 4 << 10;
+
+/// Interval at which a server looks for a running upgrade.
+pub const UPGRADE_IDLE_PERIOD: Duration = Duration::from_secs(1);
+
+/// Interval at which a server works on a running upgrade.
+pub const UPGRADE_STEP_PERIOD: Duration = Duration::from_millis(250);
+
+/// Time limit for a server's report about programs.
+pub const UPGRADE_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Time for all servers to become ready, before an upgrade or a new cluster version is refused.
+pub const UPGRADE_SETTLE: Duration = Duration::from_secs(10);
+
+/// Time for the transfer of a program. A step of an upgrade has it in addition to the time for becoming ready.
+pub const UPGRADE_STEP_GRACE: Duration = Duration::from_secs(300);
+
+/// Time after which a step of an upgrade tells what it waits for.
+pub const UPGRADE_STALL: Duration = Duration::from_secs(15);
+
+/// Time for agents to connect again after a step, before an upgrade ends without them.
+pub const UPGRADE_ABSENT_NODES_WAIT: Duration = Duration::from_secs(30);
+
+/// Time for requests and responses that are on their way when a server stops for an upgrade.
+pub const UPGRADE_DRAIN: Duration = Duration::from_millis(300);
+
+/// Longest name, version or hash that an agent can report about its program, in bytes.
+pub const PROGRAM_NAME_MAX_BYTES: usize = 64;
+
+/// Longest reason that an agent can report for a failed upgrade, in bytes.
+pub const PROGRAM_FAILURE_MAX_BYTES: usize = 400;
+
+/// Maximum number of agents that restart at the same time.
+pub const UPGRADE_BATCH_MAX: u32 = 500;
+
+/// Longest time for a new program to become ready, in seconds.
+pub const UPGRADE_READY_TIMEOUT_MAX_SECONDS: u32 = 3_600;
+
+/// Space that must be free on each server's disk besides the new program, in bytes.
+pub const UPGRADE_SPARE_BYTES: u64 = 512 << 20;
+
+/// Largest difference between the clocks of two servers at the beginning of an upgrade, in milliseconds.
+pub const UPGRADE_CLOCK_OFFSET_MAX_MS: i64 = 5_000;
+
+/// Number of names that a message about an upgrade lists.
+pub const UPGRADE_NAMES_LISTED: usize = 5;
+
+/// Maximum number of combinations of verb, resource and scope with request metrics of their own. Further ones count by verb alone.
+pub const REQUEST_METRICS_MAX: usize = 4_000;
+
+/// Shortest validity of a client certificate whose expiry counts in the metrics. The stock alert fires 7 days before an expiry, so it
+/// would fire for each use of a shorter one.
+pub const WATCHED_VALIDITY_MIN: Duration = Duration::from_secs(8 * 24 * 3_600);
+
+/// Maximum number of clients that read the page of kube-state-metrics at a time. Each keeps one version of all objects in memory.
+pub const STATE_METRICS_READERS_MAX: usize = 4;
+
+/// Maximum number of streams of the web page on one server. Those of administrators are admitted beyond it.
+pub const PAGE_STREAMS_MAX: usize = 128;
+
+/// Maximum number of streams of the web page that one user has on one server.
+pub const PAGE_STREAMS_PER_USER_MAX: usize = 16;
+
+/// Time that a stream of the web page pauses for each unit of time that it computed. All streams together use 1 % of a core.
+pub const PAGE_PAUSE_FACTOR: u32 = 100;
+
+/// Shortest time between two frames of a stream of the web page.
+pub const PAGE_PAUSE_MIN: Duration = Duration::from_millis(500);
+
+/// Longest pause of a stream of the web page.
+pub const PAGE_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Time after which a stream of the web page computes a frame without a change. It sends a sign of life at the same rate.
+pub const PAGE_IDLE_PERIOD: Duration = Duration::from_secs(8);
+
+/// Time between two queries of the other servers' status while the overview is open.
+pub const PAGE_STATUS_PERIOD: Duration = Duration::from_secs(2);
+
+/// Time between two queries of the nodes' use of CPU and memory while the overview is open.
+pub const PAGE_USAGE_PERIOD: Duration = Duration::from_secs(10);
+
+/// Time for which a stream of the web page stays on a server that is not ready. An election takes less.
+pub const PAGE_UNREADY_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Longest wait of a request of the web page for its turn, or for another server.
+pub const PAGE_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Maximum number of troubled pods in the overview, and of the dependents that hold a deletion.
+pub const PAGE_LISTED_MAX: usize = 50;
+
+/// Maximum number of recent changes in the overview.
+pub const PAGE_CHANGES_MAX: usize = 100;
+
+/// Maximum number of objects in the result of a search.
+pub const PAGE_FOUND_MAX: usize = 200;
+
+/// Longest text of an object's status that the web page gets in a list, in characters.
+pub const PAGE_TEXT_MAX_CHARS: usize = 300;
+
+/// Time for which a new pod may be unready before the web page shows it as troubled, in seconds.
+pub const PAGE_STARTING_SECONDS: i64 = 120;
+
+/// Maximum number of items in a map of relations.
+pub const MAP_ITEMS_MAX: usize = 400;
+
+/// Maximum number of like objects that a map shows one by one.
+pub const MAP_UNGROUPED_MAX: usize = 5;
+
+/// Maximum number of like objects that a map shows one by one because they own others.
+pub const MAP_OWNERS_MAX: usize = 20;
+
+/// Maximum number of open groups of a map.
+pub const MAP_OPEN_MAX: usize = 16;
+
+/// Maximum number of listed members of a group, and of the endpoints of an explained connection.
+pub const MAP_MEMBERS_MAX: usize = 100;
+
+/// Maximum number of objects of which a map checks whether they relate to its root.
+pub const MAP_CANDIDATES_MAX: usize = 2_000;
+
+/// Maximum size of an object as JSON, times the number of objects with which a map compares it, in bytes.
+pub const MAP_COMPARED_MAX_BYTES: usize = 16 << 20;
+
+/// Maximum number of owners above one another that the web page follows.
+pub const PAGE_OWNER_DEPTH_MAX: usize = 8;
+
+/// Time for which a server remembers a change, in seconds.
+pub const RECENT_CHANGES_SECONDS: i64 = 3_600;
+
+/// Maximum number of objects whose last change a server remembers.
+pub const RECENT_CHANGES_MAX: usize = 4_096;
+
+/// Longest life of a session cookie, in seconds. It ends earlier with its token.
+pub const SESSION_MAX_SECONDS: i64 = 12 * 3_600;
+
+/// Longest value of one session cookie, in bytes. Browsers keep 4,096 bytes with the name.
+pub const SESSION_COOKIE_MAX_BYTES: usize = 3_800;
+
+/// Number of cookies over which a session's token can be spread.
+pub const SESSION_COOKIES: usize = 3;
+
+/// Largest request to sign in, in bytes. Strangers send it, and parsing takes many times its size.
+pub const SIGN_IN_MAX_BYTES: usize = 32 << 10;
+
+/// Maximum number of requests to one issuer of tokens that sign-ins cause at a time. Strangers can cause them.
+pub const ISSUER_LOGINS_MAX: usize = 8;

@@ -8,7 +8,7 @@ mod store;
 use std::{fmt, time::Duration};
 
 use trireme_logic::{admission::group_resource, field_error::FieldError, kind::KindInfo};
-use trireme_proto::api::meta::v1::{Status, StatusCause, StatusDetails};
+use trireme_proto::api::meta::v1::{ListMeta, Status, StatusCause, StatusDetails};
 
 /// API group of option objects.
 const META_GROUP: &str = "meta.k8s.io";
@@ -86,6 +86,8 @@ struct Inner {
     causes: Vec<Cause>,
     retry_after: Option<Duration>,
     context: Option<String>,
+    /// Token that continues an expired list at the latest revision.
+    continue_token: Option<String>,
     /// Status that a webhook or policy returned.
     status: Option<Box<Status>>,
 }
@@ -170,6 +172,7 @@ impl ApiError {
             causes: Vec::new(),
             retry_after: None,
             context: None,
+            continue_token: None,
             status: None,
         }))
     }
@@ -325,6 +328,16 @@ impl ApiError {
     #[must_use]
     pub fn expired(message: impl Into<String>) -> Self {
         Self::new(Reason::Expired, message)
+    }
+
+    /// Offers a token that continues an expired list at the latest revision.
+    #[must_use]
+    pub fn continued_by(mut self, token: String) -> Self {
+        self.0.message.push_str(
+            " Or use the continue token of this response to get the rest, with the changes since the first page.",
+        );
+        self.0.continue_token = Some(token);
+        self
     }
 
     /// The resource does not support this verb.
@@ -492,7 +505,10 @@ impl ApiError {
             causes: inner.causes.iter().map(cause).collect(),
         };
         Status {
-            metadata: None,
+            metadata: inner.continue_token.clone().map(|token| ListMeta {
+                r#continue: token,
+                ..ListMeta::default()
+            }),
             status: "Failure".to_owned(),
             message: inner.message.clone(),
             reason: inner.reason.as_str().to_owned(),

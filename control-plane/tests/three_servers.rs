@@ -22,7 +22,7 @@ use trireme_proto::{
         keys_client::KeysClient,
     },
 };
-use trireme_store::{Retention, Timings};
+use trireme_store::Timings;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -48,12 +48,14 @@ fn start(directory: &Path, name: &str, start: Start) -> Running {
         advertise_host: "127.0.0.1".to_owned(),
         subject_alt_names: Vec::new(),
         timings: Timings::default(),
-        retention: Retention::default(),
-        default_toleration_seconds: trireme_control_plane::limits::DEFAULT_TOLERATION_SECONDS,
+        settings: Default::default(),
+        recent_log: Default::default(),
         leader: Default::default(),
         network: Default::default(),
         audit_policy: Default::default(),
         authentication: Default::default(),
+        explain_connection: None,
+        switcher: Default::default(),
         #[cfg(feature = "faults")]
         faults: Default::default(),
     };

@@ -25,7 +25,7 @@ pub const TREE_HEIGHT: u32 = 500;
 pub const TREE_NODES: u32 = 200_000;
 
 /// Maximum bytes of a compiled regular expression.
-pub const REGEX_BYTES: usize = 10 << 20;
+pub const REGEX_BYTES: usize = 16 << 20;
 /// Maximum bytes of a compiled regular expression whose pattern is known only during evaluation.
 pub const DYNAMIC_REGEX_BYTES: usize = 256 << 10;
 /// Maximum number of such regular expressions that one evaluation compiles.

@@ -1,6 +1,6 @@
 //! Planner: turns a checked tree into one that can be evaluated quickly.
 //!
-//! Names become places, constant parts are computed, and each call knows its price. What is computed here costs nothing
+//! Names become places, constant parts are computed, and each call knows its price. Work done here costs nothing
 //! during evaluation, as in Kubernetes.
 
 use std::collections::BTreeSet;

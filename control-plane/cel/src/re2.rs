@@ -290,27 +290,45 @@ impl<'p> Translator<'p> {
                     self.output.push_str(taken);
                     return Ok(());
                 }
-                '\\' => self.escape(true)?,
+                '\\' if self.is_at_set() => self.escape(true)?,
                 '[' if self.rest.starts_with("[:") && self.rest.contains(":]") => {
                     let end = self.rest.find(":]").unwrap_or_default() + 2;
                     let taken = self.take(end);
                     self.output.push_str(taken);
                 }
-                '[' | ']' | '&' | '~' => {
-                    self.take(1);
-                    self.output.extend(['\\', next]);
-                }
-                '-' if is_first || self.rest.starts_with("-]") || self.rest.starts_with("--") => {
-                    self.take(1);
-                    self.output.push_str(r"\-");
-                }
-                _ => {
-                    let taken = self.take(next.len_utf8());
-                    self.output.push_str(taken);
-                }
+                _ => self.range()?,
             }
             is_first = false;
         }
+    }
+
+    /// Returns true before an escape sequence for many characters, such as `\w`.
+    fn is_at_set(&self) -> bool {
+        let tail = self.rest.strip_prefix('\\');
+        tail.is_some_and(|tail| tail.starts_with(['d', 'D', 'w', 'W', 's', 'S', 'p', 'P']))
+    }
+
+    /// Translates a character of a class, or a range. A minus that does not follow a single character is one itself.
+    fn range(&mut self) -> Result<(), String> {
+        self.character()?;
+        if self.rest.starts_with('-') && !self.rest.starts_with("-]") {
+            let taken = self.take(1);
+            self.output.push_str(taken);
+            if self.is_at_set() {
+                return Err(format!("invalid escape sequence: `{}`", &self.rest[..2]));
+            }
+            self.character()?;
+        }
+        Ok(())
+    }
+
+    fn character(&mut self) -> Result<(), String> {
+        if self.rest.starts_with('\\') {
+            return self.escape(true);
+        }
+        let taken = self.take(self.rest.chars().next().map_or(0, char::len_utf8));
+        self.output.push_str(&regex::escape(taken));
+        Ok(())
     }
 }
 
@@ -362,6 +380,11 @@ mod tests {
             (r"^[a&&b]+$", "a&b", true),
             (r"^[a-z--]+$", "a-", true),
             (r"^[-a]+$", "-a", true),
+            (r"^[\w-.]+$", "a-b.c", true),
+            (r"^[\w-z]+$", "`", false),
+            (r"^[+--]+$", "+,-", true),
+            (r"^[a-z-_]+$", "a-_", true),
+            (r"^[\p{L}\p{Z}\p{N}_.:/=+\-@]{0,256}$", "a b", true),
             (r"^[a\-z]+$", "-", true),
             (r"^[[:alpha:]]+$", "ab", true),
             (r"^\Qa.b\E.$", "a.bc", true),

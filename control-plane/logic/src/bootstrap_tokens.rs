@@ -75,9 +75,6 @@ impl<'a> BootstrapToken<'a> {
     }
 
     /// Returns the user that the token identifies, and the time at which it expires in seconds since 1970.
-    ///
-    /// # Errors
-    /// [`BootstrapTokenError`].
     pub fn identify(self, stored: &Secret, now: i64) -> Result<(UserInfo, Option<i64>), BootstrapTokenError> {
         let text = |key: &str| text_of(stored, key);
         let is_deleted = stored

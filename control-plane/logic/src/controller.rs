@@ -56,6 +56,8 @@ pub struct Refusal {
     pub action: Action,
     /// Kind of the object.
     pub info: &'static KindInfo,
+    /// Namespace of the object.
+    pub namespace: String,
     /// Name of the object.
     pub name: String,
     /// Reason for the rejection.
@@ -74,6 +76,17 @@ pub enum Action {
 }
 
 impl Refusal {
+    /// Makes the refusal of a write with this [target](Write::target).
+    pub fn new((action, info, key): (Action, &'static KindInfo, ObjectKey), message: String) -> Self {
+        Self {
+            action,
+            info,
+            namespace: key.namespace,
+            name: key.name,
+            message,
+        }
+    }
+
     /// Returns the message with the object's name replaced by `prefix`. Generated names differ at each attempt, and one
     /// cause should give one message.
     pub fn message_about(&self, prefix: &str) -> String {
@@ -106,18 +119,18 @@ impl Write {
         }
     }
 
-    /// Returns type, kind and object name of the write.
-    pub fn target(&self) -> (Action, &'static KindInfo, &str) {
+    /// Returns type, kind and object key of the write.
+    pub fn target(&self) -> (Action, &'static KindInfo, ObjectKey) {
         match self {
-            Self::Create(object) => (Action::Create, object.info(), &object.metadata().name),
+            Self::Create(object) => (Action::Create, object.info(), object.key()),
             Self::Update(object) | Self::UpdateStatus(object) | Self::UpdateOwnership(object) => {
-                (Action::Update, object.info(), &object.metadata().name)
+                (Action::Update, object.info(), object.key())
             }
-            Self::Scale { info, key, .. } => (Action::Update, info, &key.name),
-            Self::Bind { pod, .. } => (Action::Update, &Pod::INFO, &pod.name),
-            Self::Disrupt { pod, .. } => (Action::Delete, &Pod::INFO, &pod.name),
-            Self::Delete { info, key, .. } => (Action::Delete, info, &key.name),
-            Self::Migrate(info) => (Action::Update, info, ""),
+            Self::Scale { info, key, .. } => (Action::Update, info, key.clone()),
+            Self::Bind { pod, .. } => (Action::Update, &Pod::INFO, pod.clone()),
+            Self::Disrupt { pod, .. } => (Action::Delete, &Pod::INFO, pod.clone()),
+            Self::Delete { info, key, .. } => (Action::Delete, info, key.clone()),
+            Self::Migrate(info) => (Action::Update, info, ObjectKey::new("", "")),
         }
     }
 }
@@ -137,6 +150,9 @@ pub struct Outcome {
     /// Writes in order, executed in [`batches`]. The first batch with a failure cancels the others, and the key is
     /// retried.
     pub writes: Vec<Write>,
+    /// True if a write that is refused for its content cancels no others. Writes to objects of different users need this:
+    /// a user can make an object that takes no further write.
+    pub outlasts_refusals: bool,
     /// Events for users.
     pub events: Vec<EventRecord>,
     /// Time of another call, even if nothing changes.
@@ -147,6 +163,18 @@ pub struct Outcome {
     pub certificate_order: Option<CertificateOrder>,
     /// Secret that needs a token. The control plane stores it after the other writes.
     pub token_order: Option<TokenOrder>,
+}
+
+impl Outcome {
+    /// Keeps only the writes of statuses. They are true even if other writes were refused.
+    #[must_use]
+    pub fn statuses(mut self) -> Self {
+        self.writes.retain(|write| matches!(write, Write::UpdateStatus(_)));
+        Self {
+            writes: self.writes,
+            ..Self::default()
+        }
+    }
 }
 
 /// A Secret that the control plane stores with a signed token, because only it has the keys.

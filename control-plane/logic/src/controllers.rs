@@ -27,7 +27,7 @@ pub(crate) mod job;
 mod load_balancer;
 mod local_path;
 pub(crate) mod names;
-mod namespace;
+pub mod namespace;
 mod network_values;
 pub mod node_lifecycle;
 mod ownership;

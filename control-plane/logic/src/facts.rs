@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod conditions;
+pub mod configuration;
 pub mod device_claims;
 pub mod endpoint_slices;
 pub(crate) mod jobs;

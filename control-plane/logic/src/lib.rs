@@ -9,11 +9,11 @@
 //! | layer | modules |
 //! |---|---|
 //! | tests | `testing` |
-//! | explanations for users | `diagnosis` |
+//! | explanations for users | `diagnosis`, `state_metrics` |
 //! | loops of the leader | `controllers`, `scheduler` |
 //! | their view of the cluster | `account_tokens`, `audit`, `bootstrap_tokens`, `controller`, `devices`, `flow_control`, `network`, `rbac`, `storage`, `token_issuers`, `token_webhook`, `world` |
 //! | API requests | `admission`, `apply`, `discovery`, `disruption`, `node_registration`, `openapi`, `patch`, `policies`, `webhooks` |
-//! | kinds of objects | `kinds`, `validation`, `version` |
+//! | kinds of objects | `kinds`, `network_settings`, `validation`, `version` |
 //! | objects of any kind | `expressions`, `facts`, `fields`, `human`, `kind`, `object` |
 //! | basics | `configuration_file`, `cron`, `field_error`, `json`, `limits` |
 #![forbid(unsafe_code)]
@@ -44,6 +44,7 @@ pub mod kinds;
 mod layers;
 pub mod limits;
 pub mod network;
+mod network_settings;
 pub mod node_registration;
 pub mod object;
 pub mod openapi;
@@ -51,6 +52,7 @@ pub mod patch;
 pub mod policies;
 pub mod rbac;
 pub mod scheduler;
+pub mod state_metrics;
 pub mod storage;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

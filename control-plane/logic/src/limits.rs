@@ -44,6 +44,8 @@ pub const ANNOTATIONS_SIZE_BYTES: usize = 256 << 10;
 pub const DNS_LABEL_BYTES: usize = trireme_cel::names::DNS_LABEL_BYTES;
 /// Maximum bytes of a DNS subdomain: most names.
 pub const DNS_SUBDOMAIN_BYTES: usize = trireme_cel::names::DNS_SUBDOMAIN_BYTES;
+/// Maximum bytes of the name of a kind that has no stricter rule, such as roles and events. Kubernetes has no such limit.
+pub const NAME_BYTES: usize = 1024;
 /// Maximum bytes of a label's value, and of the name part of its key.
 pub const LABEL_BYTES: usize = trireme_cel::names::LABEL_BYTES;
 /// Maximum bytes of a port's name.
@@ -64,9 +66,9 @@ pub const CRON_JOB_NAME_BYTES: usize = 52;
 pub const EVENT_ACTION_BYTES: usize = 128;
 /// Maximum bytes of the name of the instance that reports an event, in its newer version.
 pub const EVENT_REPORTER_BYTES: usize = 128;
-/// Maximum bytes of an event's message.
+/// Maximum bytes of the message of an event with `eventTime`.
 pub const EVENT_MESSAGE_BYTES: usize = 1024;
-/// Maximum bytes of an event's reason.
+/// Maximum bytes of the reason of an event with `eventTime`.
 pub const EVENT_REASON_BYTES: usize = 128;
 /// Maximum number of addresses of an EndpointSlice.
 pub const ENDPOINTS_PER_SLICE: usize = 1000;
@@ -227,6 +229,8 @@ pub const HOST_PORTS_PER_NODE: usize = 64;
 pub const ADDRESSES_PER_ENDPOINTS: usize = 1000;
 /// Maximum number of endpoints that the control plane puts in one EndpointSlice.
 pub const MANAGED_ENDPOINTS_PER_SLICE: usize = 100;
+/// Maximum number of objects in a circle of owners that the garbage collector reports.
+pub const OWNER_CIRCLE_OBJECTS: usize = 32;
 /// Lifetime in seconds of an event after its last occurrence.
 pub const EVENT_TTL_SECONDS: i64 = 3_600;
 /// A pod that fails within this many seconds of its creation delays the creation of the next.
@@ -253,6 +257,9 @@ pub const MISSED_TIMES: usize = 100;
 pub const ROLLOUT_RECHECK_SECONDS: i64 = 10;
 /// An owner whose template names a node that ends its pods looks at the node again after this many seconds.
 pub const TAINTED_NODE_RECHECK_SECONDS: i64 = 30;
+/// A new pod stays for this many seconds on a node that does not exist, or whose taint it tolerates only for a moment. Its
+/// owner replaces it at once, so this is the pace of that loop.
+pub const NEW_POD_STAY_SECONDS: i64 = 10;
 /// Maximum number of `PodScheduled` conditions written in one scheduling pass.
 pub const UNSCHEDULABLE_WRITES_PER_PASS: usize = 500;
 /// Seconds for which a certificate request is kept after its approval, denial or failure. Value of Kubernetes.
@@ -330,10 +337,14 @@ pub const SCHEDULER_PROFILES: usize = 16;
 pub const SHAPES: usize = 128;
 /// Number of node labels whose values the scheduler keeps by node.
 pub const TOPOLOGIES: usize = 64;
-/// Maximum number of nodes that one scheduling pass judges, counted again for each shape of pods. It takes about 100 ms.
-pub const NODES_JUDGED_PER_PASS: usize = 1_000_000;
-/// Maximum number of pods that one scheduling pass tries.
-pub const PODS_PER_PASS: usize = 5_000;
+/// Maximum number of nodes that one scheduling pass judges, counted again for each shape of pods. It takes about 25 ms.
+pub const NODES_JUDGED_PER_PASS: usize = 250_000;
+/// Number of judged nodes that the search for victims on one node counts as.
+pub const NODES_JUDGED_PER_VICTIM_SEARCH: usize = 50;
+/// Maximum number of pods that one scheduling pass tries, and that it wakes.
+pub const PODS_PER_PASS: usize = 1_000;
+/// Maximum number of pods that one scheduling pass refuses for the same reason as before.
+pub const REPEATED_REFUSALS_PER_PASS: usize = 250;
 /// Shortest pause in milliseconds between two attempts to schedule a pod. It doubles with each refusal. Value of
 /// Kubernetes.
 pub const REFUSED_POD_PAUSE_MS: u64 = 1_000;
@@ -351,6 +362,9 @@ pub const PREEMPTION_CANDIDATES_PERCENT: usize = 10;
 /// A deleted pod that has not ended this many seconds after its grace period is not waited for: its node may never report
 /// the end.
 pub const VICTIM_PATIENCE_SECONDS: i64 = 60;
+/// Largest amount of a resource that one pod adds to the sums of its node, in the resource's unit. A pod that names its
+/// node can request any amount, and the sums must not overflow.
+pub const COUNTED_REQUEST_MAX: i64 = 1 << 50;
 
 /// Maximum number of external issuers of tokens. Value of Kubernetes.
 pub const TOKEN_ISSUERS: usize = 64;
@@ -363,3 +377,22 @@ pub const CONFIGURATION_FILE_BOUNDS: Bounds = Bounds {
     aliases: 100,
     nodes: 100_000,
 };
+
+/// Maximum number of single permissions in a role that are compared with those of its writer. A rule has one for each
+/// combination of verb, group, resource and name.
+pub const GRANTED_PERMISSIONS: usize = 100_000;
+/// Maximum number of bytes of rules that this comparison reads.
+pub const GRANT_COMPARISON_BYTES: usize = 256 << 20;
+/// Size in bytes from which the refusal of a role names no further missing permissions.
+pub const MISSING_PERMISSIONS_BYTES: usize = 64 << 10;
+
+/// Size in bytes at which a piece of the page of kube-state-metrics ends. Other tasks run between two pieces.
+pub const STATE_METRICS_PIECE_BYTES: usize = 64 << 10;
+/// Maximum number of objects that are read for one such piece.
+pub const STATE_METRICS_PIECE_OBJECTS: usize = 500;
+
+/// Maximum size of the targets of one service, in bytes. Each target is repeated for each port, so a few objects could yield an item
+/// that no agent can receive, and then no later one would arrive.
+pub const TARGETS_MAX_BYTES: usize = 16 << 20;
+/// Size that is counted for one port of one target, in bytes: nodes keep an entry for it in their kernel.
+pub const TARGET_PORT_BYTES: usize = 64;

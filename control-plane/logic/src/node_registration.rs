@@ -9,12 +9,12 @@ mod ranges;
 use std::collections::{BTreeMap, BTreeSet};
 
 use trireme_proto::api::{
-    core::v1::{Node, NodeCondition, NodeSpec, NodeStatus, NodeSystemInfo},
+    core::v1::{Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, NodeSystemInfo},
     meta::v1::ObjectMeta,
 };
 
 pub use drivers::{DRIVER_NODE_IDS, csi_node, describe_drivers};
-pub use ranges::withhold_taken_ranges;
+pub use ranges::{foreign_range, withhold_taken_ranges};
 
 use crate::{field_error::FieldErrors, kind::metadata_of, limits::HOST_PORTS_PER_NODE, validation::names};
 
@@ -32,6 +32,8 @@ const DIRECTORY_BYTES: usize = 3_840;
 
 /// Annotation with the TCP ports on which programs of the machine listen, as the agent reports them: numbers with commas.
 pub const HOST_PORTS: &str = "trireme.io/host-ports";
+/// The same for UDP.
+pub const HOST_UDP_PORTS: &str = "trireme.io/host-udp-ports";
 
 /// Annotation with `true` if the node answers DNS queries in place of others, as the agent reports it.
 pub const ANSWERS_DNS: &str = "trireme.io/answers-dns";
@@ -152,7 +154,17 @@ pub fn runs_elsewhere(stored: &Node, reported: &Node) -> bool {
 /// Returns the TCP ports on which programs of the machine itself listen, as far as the agent has reported them.
 #[must_use]
 pub fn host_ports(node: &Node) -> BTreeSet<u16> {
-    let listed = annotation(node, HOST_PORTS).unwrap_or_default().split(',');
+    listed_ports(node, HOST_PORTS)
+}
+
+/// Returns the same for UDP.
+#[must_use]
+pub fn host_udp_ports(node: &Node) -> BTreeSet<u16> {
+    listed_ports(node, HOST_UDP_PORTS)
+}
+
+fn listed_ports(node: &Node, key: &str) -> BTreeSet<u16> {
+    let listed = annotation(node, key).unwrap_or_default().split(',');
     listed
         .filter_map(|port| port.parse().ok())
         .take(HOST_PORTS_PER_NODE)
@@ -182,13 +194,16 @@ fn annotation<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
 fn annotations(reported: &Node, installation: Option<&str>) -> BTreeMap<String, String> {
     let directory = annotation(reported, DATA_DIRECTORY).filter(|value| names::label_value(value).is_empty());
     let volumes = annotation(reported, VOLUME_DIRECTORY).filter(|path| is_plain_path(path));
-    let texts: Vec<String> = host_ports(reported).iter().map(ToString::to_string).collect();
-    let ports = annotation(reported, HOST_PORTS).map(|_| texts.join(","));
+    let [ports, udp_ports] = [HOST_PORTS, HOST_UDP_PORTS].map(|key| {
+        let texts: Vec<String> = listed_ports(reported, key).iter().map(ToString::to_string).collect();
+        annotation(reported, key).map(|_| texts.join(","))
+    });
     let dns = answers_dns(reported).then_some("true");
     [
         (INSTALLATION, installation),
         (DATA_DIRECTORY, directory),
         (HOST_PORTS, ports.as_deref()),
+        (HOST_UDP_PORTS, udp_ports.as_deref()),
         (ANSWERS_DNS, dns),
         (VOLUME_DIRECTORY, volumes),
     ]
@@ -223,10 +238,17 @@ fn conditions(stored: &[NodeCondition], reported: &[NodeCondition]) -> Vec<NodeC
 }
 
 /// The reported status. Most conditions come from the leader, which hears the heartbeats; attached volumes come from the
-/// controller that attaches them.
+/// controller that attaches them. External addresses come from administrators, since all load balancers move to them.
 fn status(stored: &NodeStatus, reported: &Node) -> NodeStatus {
     let reported_conditions = reported.status.as_ref().map_or(&[][..], |status| &status.conditions);
+    let is_external = |address: &&NodeAddress| address.r#type == "ExternalIP";
+    let own = reported.status.iter().flat_map(|status| &status.addresses);
+    let own = own.filter(|address| !is_external(address));
     NodeStatus {
+        addresses: own
+            .chain(stored.addresses.iter().filter(is_external))
+            .cloned()
+            .collect(),
         conditions: conditions(&stored.conditions, reported_conditions),
         volumes_attached: stored.volumes_attached.clone(),
         phase: stored.phase.clone(),

@@ -26,6 +26,7 @@ mod preemption;
 pub mod profile;
 mod queue;
 mod reasons;
+mod refused_writes;
 mod report;
 mod scores;
 mod shape;
@@ -46,13 +47,19 @@ pub use self::{
 };
 
 use self::{
-    gang::Rooms, neighbours::Neighbours, nodes::Nodes, pass::Pass, preemption::Preemptions, profile::Profiles,
-    queue::Queue, shape::Shapes,
+    gang::Rooms,
+    neighbours::Neighbours,
+    nodes::Nodes,
+    pass::Pass,
+    preemption::{Preemptions, Searches},
+    profile::Profiles,
+    queue::Queue,
+    shape::Shapes,
 };
 use crate::{
     devices::DeviceCache,
     facts::pods,
-    limits::{NODES_JUDGED_PER_PASS, PODS_PER_PASS, UNSCHEDULABLE_WRITES_PER_PASS},
+    limits::{NODES_JUDGED_PER_PASS, PODS_PER_PASS, REPEATED_REFUSALS_PER_PASS, UNSCHEDULABLE_WRITES_PER_PASS},
     object::ObjectKey,
     world::{Change, World},
 };
@@ -140,6 +147,8 @@ struct Limits {
     nodes: usize,
     /// Number of conditions to write.
     reports: usize,
+    /// Number of pods to refuse for the reason that their condition has already.
+    repeats: usize,
 }
 
 impl Default for Limits {
@@ -148,6 +157,7 @@ impl Default for Limits {
             pods: PODS_PER_PASS,
             nodes: NODES_JUDGED_PER_PASS,
             reports: UNSCHEDULABLE_WRITES_PER_PASS,
+            repeats: REPEATED_REFUSALS_PER_PASS,
         }
     }
 }
@@ -159,6 +169,7 @@ pub fn schedule(world: &World, options: &Options) -> Decisions {
             pods: usize::MAX,
             nodes: usize::MAX,
             reports: usize::MAX,
+            repeats: usize::MAX,
         },
         ..Scheduler::default()
     };
@@ -177,6 +188,11 @@ impl Scheduler {
     /// Returns the time of the next pass on the monotonic clock, or `None` if only a change can make one useful.
     pub fn next_pass_ms(&self) -> Option<u64> {
         self.queue.next_pass_ms()
+    }
+
+    /// Returns the number of pods that are ready, that pause after a refusal, and that wait for a change of the cluster.
+    pub fn queue_lengths(&self) -> [usize; 3] {
+        self.queue.lengths()
     }
 
     /// Tells that not all writes of the last pass succeeded.
@@ -201,6 +217,7 @@ impl Scheduler {
         if turns.is_empty() {
             return Decisions {
                 problem,
+                more: self.next_pass_ms().is_some_and(|due_ms| due_ms <= now_ms),
                 ..Decisions::default()
             };
         }
@@ -230,6 +247,7 @@ impl Scheduler {
             shapes: &mut self.shapes,
             devices: &mut self.devices,
             preemptions: Preemptions::default(),
+            searches: Searches::new(),
             claimants: Vec::new(),
             next: usize::try_from(options.seed % count).unwrap_or(0),
             turn: &mut self.turn,

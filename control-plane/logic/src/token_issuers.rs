@@ -115,9 +115,6 @@ pub enum IssuedTokenError {
 
 impl AuthenticationSettings {
     /// Parses the file, which is YAML or JSON.
-    ///
-    /// # Errors
-    /// [`TokenIssuerFileError`].
     pub fn parse(text: &str) -> Result<Self, TokenIssuerFileError> {
         let document: Document = configuration_file::read(text).map_err(TokenIssuerFileError::Syntax)?;
         if !API_VERSIONS.contains(&document.api_version.as_str()) || document.kind != "AuthenticationConfiguration" {
@@ -165,6 +162,11 @@ fn issuers(sent: Vec<SentAuthenticator>, errors: &mut FieldErrors) -> Vec<TokenI
 }
 
 impl TokenIssuer {
+    /// Returns the id of this cluster as a client of the issuer: the first audience.
+    pub fn client_id(&self) -> &str {
+        self.audiences.first().map_or("", String::as_str)
+    }
+
     fn of(mut sent: SentAuthenticator, errors: &mut FieldErrors) -> Self {
         let issuer = std::mem::take(&mut sent.issuer);
         errors.field("issuer", |errors| check_issuer(&issuer, errors));
@@ -182,9 +184,6 @@ impl TokenIssuer {
     }
 
     /// Returns the user that a token with these claims identifies. Its signature and its issuer were checked.
-    ///
-    /// # Errors
-    /// [`IssuedTokenError`].
     pub fn user(&self, claims: &Value, now: i64) -> Result<IssuedUser, IssuedTokenError> {
         let number = |name: &str| claims.get(name).and_then(Value::as_f64);
         let expires_at = number("exp").ok_or_else(|| claim("exp", "is missing"))?;

@@ -32,7 +32,7 @@ pub struct ReviewedUser {
     pub audiences: Vec<String>,
 }
 
-/// Reason why a response identifies nobody.
+/// Reason why a response identifies no user.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenReviewError {
     /// The webhook does not know the token.
@@ -87,9 +87,6 @@ impl TokenReviewVersion {
 
     /// Reads the response. `audiences` were asked for, and `own` are those of the API server. An old webhook does not look at them:
     /// its tokens are for the API server.
-    ///
-    /// # Errors
-    /// [`TokenReviewError`].
     pub fn read(self, text: &[u8], audiences: &[String], own: &[String]) -> Result<ReviewedUser, TokenReviewError> {
         let malformed = |why: String| TokenReviewError::Malformed {
             expected: self.api_version(),

@@ -9,12 +9,14 @@
 //! revision that changed several objects is complete once all its changes are applied; the control plane reconciles
 //! only between revisions.
 
+mod configuration;
 mod device_usage;
 mod excerpt;
 mod health;
 mod index;
 mod marks;
 mod node_changes;
+mod node_index;
 mod reported_usage;
 mod scaling_history;
 mod served_metrics;
@@ -46,14 +48,18 @@ use trireme_proto::{
     api::{
         apiextensions::v1::CustomResourceDefinition,
         apiregistration::v1::ApiService,
+        batch::v1::Job,
         core::v1::{Namespace, Node, Pod, Service},
+        meta::v1::Time,
     },
     selector::{FieldSelector, LabelSelector},
 };
 
+pub(crate) use self::{usage::need_the_same, zones::unready_since};
+
 use self::{index::Index, marks::Marks, storage::StorageIndex};
 use crate::{
-    facts::owners,
+    facts::{configuration::ConfigurationKind, owners},
     kind::{Kind, KindInfo, metadata_of},
     kinds::Catalogue,
     object::{Object, ObjectKey},
@@ -117,6 +123,7 @@ pub struct World {
     storage: StorageIndex,
     device_usage: DeviceUsage,
     zones: Zones,
+    node_index: node_index::NodeIndex,
     unreadable: BTreeSet<(TypeKey, ObjectKey)>,
 }
 
@@ -183,6 +190,7 @@ impl World {
         };
         if let Some((old, new)) = change.of::<Node>() {
             self.zones.update(old, new);
+            self.node_index.update(old, new);
         }
         if let Some((_, new)) = change.of::<CustomResourceDefinition>()
             && let Some(kinds) = self.kinds.after(&change.key.name, new)
@@ -352,10 +360,13 @@ impl World {
             .filter_map(|(info, key)| self.get_object(info, key))
     }
 
-    /// Returns the objects of kind `K` whose controller is `uid`, sorted by key.
+    /// Returns the objects of kind `K` whose controller is `uid`, sorted by key. Objects outside the owner's namespace do
+    /// not count: their users can name any uid.
     pub fn controlled_by<'a, K: Kind>(&'a self, uid: &'a str) -> impl Iterator<Item = &'a K> {
+        let namespace = self.index.by_uid(uid).map_or("", |(_, key)| key.namespace.as_str());
         self.index
             .owned_of_kind(uid, TypeKey::of(&K::INFO))
+            .filter(move |key| namespace.is_empty() || key.namespace == namespace)
             .filter_map(move |key| self.get(key))
             .filter(move |object: &&K| owners::is_controlled_by(metadata_of(*object), uid))
     }
@@ -373,9 +384,33 @@ impl World {
             .filter_map(|key| self.get(key))
     }
 
+    /// Returns pods in a namespace that have no controller, sorted by name. Among them are all that have these labels.
+    pub fn orphaned_pods<'a>(&'a self, namespace: &'a str, labels: Option<&BTreeMap<String, String>>) -> Vec<&'a Pod> {
+        let labels = labels.into_iter().flatten();
+        let labels: Vec<(&str, &str)> = labels.map(|(key, value)| (key.as_str(), value.as_str())).collect();
+        let mut all = self.without_controller(namespace).peekable();
+        if labels.is_empty() || all.peek().is_none() {
+            return all.collect();
+        }
+        let mut found = self.with_labels::<Pod>(namespace, &labels);
+        found.retain(|pod| owners::controller_of(metadata_of(*pod)).is_none());
+        found
+    }
+
+    /// Returns Jobs of a namespace, among them all whose selector a user has written, sorted by name.
+    pub fn jobs_with_manual_selector<'a>(&'a self, namespace: &str) -> Vec<&'a Job> {
+        let keys = self.marks.jobs_with_manual_selector(namespace);
+        keys.into_iter().filter_map(|key| self.get(key)).collect()
+    }
+
     /// Returns the pods bound to a node, sorted by key.
     pub fn pods_on_node<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a Pod> {
         self.index.pods_on_node(node).filter_map(|key| self.get(key))
+    }
+
+    /// Returns the names of the nodes whose pods name a Secret or a ConfigMap, even if it does not exist.
+    pub fn nodes_using(&self, kind: ConfigurationKind, key: ObjectKey) -> impl Iterator<Item = &str> {
+        self.index.configuration_users().nodes(kind, key)
     }
 
     /// Returns the names of all nodes with bound pods, even if the Node object does not exist.
@@ -397,6 +432,16 @@ impl World {
     /// Returns the pods that name a PodGroup, sorted by key. The group may not exist.
     pub fn pods_of_group(&self, group: &ObjectKey) -> impl Iterator<Item = &Pod> {
         self.index.pods_of_group(group).filter_map(|key| self.get(key))
+    }
+
+    /// Returns the names of a zone's nodes whose `Ready` condition is not `True`, each with the time since then, the earliest first.
+    pub fn unready_nodes(&self, zone: &Zone) -> impl DoubleEndedIterator<Item = (Time, &str)> {
+        self.node_index.unready(zone)
+    }
+
+    /// Returns the last pod range of any node that begins within or before `range`.
+    pub fn last_pod_range(&self, range: &ipnet::IpNet) -> Option<ipnet::IpNet> {
+        self.node_index.last_pod_range(range)
     }
 
     /// Returns the number of ready nodes in each zone.

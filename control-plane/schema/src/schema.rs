@@ -11,7 +11,7 @@ use crate::{
     decoding::{
         defaults,
         embedded::{self, Embedded},
-        nulls, pruning,
+        nulls, numbers, pruning,
     },
     field_error::{FieldErrorReason, FieldErrors},
     node::Node,
@@ -94,6 +94,7 @@ impl Schema {
         embedded::prune_metadata(object, &self.0, &mut unknown);
         unknown.sort();
         self.apply_defaults(object);
+        numbers::make_whole(object);
         unknown
     }
 

@@ -106,13 +106,13 @@ pub struct Admitted {
 
 /// A new object that is not admitted.
 #[derive(Debug)]
-pub(crate) struct Refused {
+pub(crate) struct NotAdmitted {
     pub(crate) error: ApiError,
     /// Object to admit again, if an outdated namespace or quota may be the reason.
     pub(crate) decoded: Option<Decoded>,
 }
 
-impl From<ApiError> for Refused {
+impl From<ApiError> for NotAdmitted {
     fn from(error: ApiError) -> Self {
         Self { error, decoded: None }
     }
@@ -227,7 +227,7 @@ impl Admitted {
     ///
     /// # Errors
     /// `NotFound` for the namespace, `Forbidden` in an ending namespace or beyond a quota.
-    pub(crate) fn among(mut self, context: &AdmissionContext) -> Result<Self, Refused> {
+    pub(crate) fn among(mut self, context: &AdmissionContext) -> Result<Self, NotAdmitted> {
         let request = AdmissionRequest {
             operation: Operation::Create,
             info: self.object.info(),
@@ -243,7 +243,7 @@ impl Admitted {
                 self.charges = charges;
                 Ok(self)
             }
-            Err(error) => Err(Refused {
+            Err(error) => Err(NotAdmitted {
                 error,
                 decoded: Some(self.into_decoded()),
             }),
@@ -372,7 +372,7 @@ pub(crate) fn admit_create(
     decoded: Decoded,
     context: &AdmissionContext,
     environment: &Environment,
-) -> Result<Admitted, Refused> {
+) -> Result<Admitted, NotAdmitted> {
     let PreparedNew {
         object,
         request,
@@ -391,6 +391,7 @@ pub(crate) fn admit_create(
     refuse_if_any(info, &object.metadata().name, errors)?;
     refuse_escalation(permit, &*object, None)?;
     signers::refuse_bundle(permit, &*object, None)?;
+    super::cluster_settings::refuse_invalid(&*object, None)?;
     let admitted = Admitted {
         object,
         name_is_generated,

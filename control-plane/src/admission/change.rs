@@ -248,6 +248,7 @@ impl PreparedChange {
         refuse_if_any(info, &old.metadata().name, errors)?;
         refuse_escalation(permit, &*object, Some(old))?;
         signers::refuse_bundle(permit, &*object, Some(old))?;
+        super::cluster_settings::refuse_invalid(&*object, Some(old))?;
         if part == Subresource::Approval {
             signers::refuse_request(permit, &*object, "approve")?;
         }

@@ -109,7 +109,7 @@ impl Decoded {
             .map_err(|error| ApiError::internal("the patched object has no JSON").context(error))?;
         check_size(text.len(), limits::REQUEST_MAX_BYTES)?;
         check_extent(&text)?;
-        read_json(ops, &text, remarks, validation)
+        read_json(ops, &text, (remarks, &[]), validation)
     }
 
     /// Adds the fields in `rest`, which is protobuf of the stored version. A field in both, such as one that JSON
@@ -199,7 +199,7 @@ where
 
 fn from_json(ops: &'static dyn KindOps, body: &[u8], validation: Validation) -> Result<Decoded, ApiError> {
     check_extent(body)?;
-    match read_json(ops, body, Vec::new(), validation) {
+    match read_json(ops, body, (Vec::new(), &[]), validation) {
         Err(error) => {
             // The decoder fails at a duplicate field. Duplicates are rare, so they are looked for only after an error.
             let Ok((value, twice)) = json::parse_last_wins(body) else {
@@ -208,7 +208,12 @@ fn from_json(ops: &'static dyn KindOps, body: &[u8], validation: Validation) -> 
             if twice.is_empty() {
                 return Err(error);
             }
-            read_json(ops, value.to_string().as_bytes(), remarks_of(&twice), validation)
+            read_json(
+                ops,
+                value.to_string().as_bytes(),
+                (remarks_of(&twice), body),
+                validation,
+            )
         }
         decoded => decoded,
     }
@@ -234,11 +239,17 @@ fn read_protobuf(ops: &'static dyn KindOps, bytes: Bytes) -> Result<Box<dyn Obje
     ops.from_protobuf(bytes).map_err(|error| unreadable(&error))
 }
 
-/// `remarks` lists errors that are known already.
+/// Returns the place in a document at which the field of a remark occurs last.
+fn place_of(remark: &str, document: &[u8]) -> Option<usize> {
+    let name = remark.trim_end_matches('"').rsplit(['.', '"']).next()?;
+    memchr::memmem::rfind(document, format!("\"{name}\"").as_bytes())
+}
+
+/// `remarks` lists errors that are known already. All remarks get the order of `original`, as in Kubernetes.
 fn read_json(
     ops: &'static dyn KindOps,
     body: &[u8],
-    mut remarks: Vec<String>,
+    (mut remarks, original): (Vec<String>, &[u8]),
     validation: Validation,
 ) -> Result<Decoded, ApiError> {
     check_type(ops, body)?;
@@ -250,6 +261,7 @@ fn read_json(
         object.metadata_mut().managed_fields = vec![ManagedFieldsEntry::default()];
     }
     remarks.truncate(limits::WARNINGS_MAX);
+    remarks.sort_by_cached_key(|remark| place_of(remark, original));
     let mut decoded = Decoded::internal(object);
     match validation {
         Validation::Strict if !remarks.is_empty() => {

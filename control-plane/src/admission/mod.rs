@@ -5,6 +5,7 @@
 
 pub(crate) mod admit;
 pub(crate) mod change;
+mod cluster_settings;
 mod decode;
 pub(crate) mod owners;
 mod signers;

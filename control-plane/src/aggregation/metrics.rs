@@ -1,6 +1,6 @@
 //! Reads metrics that aggregated API servers report, for autoscalers.
 
-use http::StatusCode;
+use http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use trireme_logic::{
@@ -30,7 +30,7 @@ impl AggregatedServers {
         if !api.is_available {
             return Err(format!("the API server for {} is not available", api.api_version()));
         }
-        let (status, body) = self.ask(api, user, &target(api, query)).await?;
+        let (status, body) = self.ask(api, user, Method::GET, &target(api, query)).await?;
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         if status == StatusCode::OK {
             return MetricValue::read_list(&body);

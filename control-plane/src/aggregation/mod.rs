@@ -1,9 +1,10 @@
 //! Sends requests to aggregated API servers.
 //!
 //! Such a server is a service of the cluster. It learns from headers who the caller is, and believes them because this server
-//! presents a certificate that nobody else gets. The connection leads the same way as those to webhooks.
+//! presents a certificate that only servers get. The connection leads the same way as those to webhooks.
 
 mod certificate;
+mod content;
 mod exchange;
 mod headers;
 mod metrics;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use axum::body::Body;
-use http::{Request, Response, StatusCode, header};
+use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Bytes, Incoming};
 use rustls_pki_types::ServerName;
@@ -34,12 +35,12 @@ use crate::{
 pub(crate) struct AggregatedServers {
     services: Arc<dyn ServiceConnector>,
     certificate: FrontProxyCertificate,
-    /// What they serve, as far as it is known.
+    /// Known API versions of the aggregated servers.
     versions: ArcSwap<Vec<ExternalVersion>>,
 }
 
 impl AggregatedServers {
-    /// Creates the way to them.
+    /// Creates the client of the aggregated servers.
     pub(crate) fn new(
         services: Arc<dyn ServiceConnector>,
         authorities: Arc<Authorities>,
@@ -76,9 +77,12 @@ impl AggregatedServers {
         &self,
         api: &AggregatedApi,
         user: &UserInfo,
+        method: Method,
         target: &str,
     ) -> Result<(StatusCode, Bytes), String> {
-        let request = Request::get(target)
+        let request = Request::builder()
+            .method(method)
+            .uri(target)
             .header(header::HOST, host_of(api))
             .header(header::ACCEPT, "application/json")
             .header(header::USER_AGENT, concat!("trireme/", env!("CARGO_PKG_VERSION")))

@@ -1,9 +1,9 @@
-//! Keeps the lists of what aggregated API servers serve, for the discovery documents. Nobody waits for them.
+//! Keeps the lists of what aggregated API servers serve, for the discovery documents. No request waits for them.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::join_all;
-use http::StatusCode;
+use http::{Method, StatusCode};
 use hyper::body::Bytes;
 use tokio::{sync::watch, time::Instant};
 use trireme_logic::{
@@ -15,7 +15,7 @@ use trireme_proto::api::authentication::v1::UserInfo;
 use super::{AggregatedServers, host_of};
 use crate::{limits::AGGREGATED_RESOURCES_PERIOD, pki::GROUP_ADMINS};
 
-/// What a server answered last.
+/// Last discovery response of one aggregated server.
 #[derive(Clone)]
 struct Listed {
     api: Arc<AggregatedApi>,
@@ -110,7 +110,7 @@ impl AggregatedServers {
             host_of(api),
             api.service.port.unwrap_or(DEFAULT_PORT)
         );
-        let why = match self.ask(api, &user, &path).await {
+        let why = match self.ask(api, &user, Method::GET, &path).await {
             Ok((StatusCode::OK, body)) => return Ok(body),
             Ok((status, _)) => format!("bad status from {url}: {}", status.as_u16()),
             Err(why) => why,

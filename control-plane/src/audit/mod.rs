@@ -1,7 +1,7 @@
 //! Records who did what: one line of JSON for each request, in files of limited number and size.
 //!
 //! Records are made when a request ends, gathered in memory, and written by a task, so that no request waits for the disk. If the
-//! disk is too slow, records are dropped and counted.
+//! disk is too slow, records are dropped and counted. So are those of strangers beyond a rate: they would push all others out of the files.
 
 mod files;
 mod served;
@@ -15,7 +15,8 @@ use std::{
     },
 };
 
-use tokio::sync::Notify;
+use arc_swap::ArcSwap;
+use tokio::sync::{Notify, watch};
 use trireme_logic::audit::{AuditFilter, AuditPolicy};
 
 use self::files::AuditFiles;
@@ -23,14 +24,15 @@ pub(crate) use self::served::verb_of;
 pub(crate) use self::{files::FoundRecords, served::Served};
 use crate::{
     environment::Environment,
-    limits::{AUDIT_BUFFER_BYTES, AUDIT_WRITE_PERIOD},
+    limits::{AUDIT_BUFFER_BYTES, AUDIT_STRANGERS_BURST_BYTES, AUDIT_STRANGERS_BYTES_PER_SECOND, AUDIT_WRITE_PERIOD},
 };
 
 /// Audit log of one server.
 pub(crate) struct AuditLog {
-    policy: Arc<AuditPolicy>,
+    policy: ArcSwap<AuditPolicy>,
     environment: Environment,
     waiting: Mutex<Waiting>,
+    strangers: Mutex<Allowance>,
     /// Notified when the first record waits.
     begun: Notify,
     files: Arc<Mutex<AuditFiles>>,
@@ -44,14 +46,39 @@ struct Waiting {
     records: u64,
 }
 
+/// Limits the rate of records about strangers (a leaky bucket).
+#[derive(Default)]
+struct Allowance {
+    used_bytes: usize,
+    /// Time of `used_bytes`, in seconds since 1970.
+    at_seconds: i64,
+}
+
+impl Allowance {
+    /// Counts a record. Returns false if there is no room for it.
+    fn take(&mut self, bytes: usize, now_seconds: i64) -> bool {
+        let passed = usize::try_from(now_seconds - self.at_seconds).unwrap_or(0);
+        let leaked = passed.saturating_mul(AUDIT_STRANGERS_BYTES_PER_SECOND);
+        self.used_bytes = self.used_bytes.saturating_sub(leaked);
+        // Requests end on several threads, so their times are not in order. No second may count twice.
+        self.at_seconds = self.at_seconds.max(now_seconds);
+        let has_room = self.used_bytes + bytes <= AUDIT_STRANGERS_BURST_BYTES;
+        if has_room {
+            self.used_bytes += bytes;
+        }
+        has_room
+    }
+}
+
 impl AuditLog {
     /// Creates the log with its files in `directory`.
     #[must_use]
     pub(crate) fn new(directory: &Path, policy: AuditPolicy, environment: Environment) -> Arc<Self> {
         Arc::new(Self {
-            policy: Arc::new(policy),
+            policy: ArcSwap::from_pointee(policy),
             environment,
             waiting: Mutex::default(),
+            strangers: Mutex::default(),
             begun: Notify::new(),
             files: Arc::new(Mutex::new(AuditFiles::new(directory))),
             dropped: AtomicU64::new(0),
@@ -60,11 +87,22 @@ impl AuditLog {
 
     /// Returns the rules that choose which requests are recorded, and how much of them.
     #[must_use]
-    pub(crate) fn policy(&self) -> &Arc<AuditPolicy> {
-        &self.policy
+    pub(crate) fn policy(&self) -> Arc<AuditPolicy> {
+        self.policy.load_full()
     }
 
-    /// Returns the number of records that were lost because the disk was too slow or full.
+    /// Uses each new policy, until the future is dropped.
+    pub(crate) async fn follow_policy(&self, policies: &watch::Sender<AuditPolicy>) {
+        let mut policies = policies.subscribe();
+        loop {
+            self.policy.store(Arc::new(policies.borrow_and_update().clone()));
+            if policies.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns the number of records that were lost because the disk was too slow or full, or because strangers caused too many.
     #[must_use]
     pub(crate) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
@@ -72,11 +110,16 @@ impl AuditLog {
 
     /// Records a request, if the policy wants it.
     pub(crate) fn record(&self, served: &Served<'_>) {
-        let Some(rule) = served.rule(&self.policy) else { return };
+        let policy = self.policy.load();
+        let Some(rule) = served.rule(&policy) else { return };
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let before = waiting.lines.len();
         served.write_line(rule, &mut waiting.lines);
-        if waiting.lines.len() > AUDIT_BUFFER_BYTES {
+        let is_allowed = !served.is_failure_of_stranger() || {
+            let mut strangers = self.strangers.lock().unwrap_or_else(PoisonError::into_inner);
+            strangers.take(waiting.lines.len() - before, served.now.as_second())
+        };
+        if !is_allowed || waiting.lines.len() > AUDIT_BUFFER_BYTES {
             waiting.lines.truncate(before);
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;

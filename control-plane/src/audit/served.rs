@@ -26,7 +26,6 @@ static NOBODY: LazyLock<UserInfo> = LazyLock::new(UserInfo::default);
 pub(crate) struct Served<'a> {
     /// Time in the request's life.
     pub(crate) stage: AuditStage,
-    /// Method.
     pub(crate) method: &'a Method,
     /// Path and parameters.
     pub(crate) uri: &'a Uri,
@@ -56,9 +55,15 @@ impl Served<'_> {
         rule.filter(|rule| rule.records(self.stage))
     }
 
+    /// Returns true if the request failed, and its caller has no valid credentials.
+    pub(super) fn is_failure_of_stranger(&self) -> bool {
+        let is_anonymous = |user: &UserInfo| user.groups.iter().any(|group| group == "system:unauthenticated");
+        self.code >= 300 && self.notes.user().is_none_or(|user| is_anonymous(user))
+    }
+
     fn target(&self) -> Target<'_> {
-        match self.notes.request() {
-            Some(request) => Target::Resource(request.access(self.notes.name())),
+        match self.notes.access() {
+            Some((access, _)) => Target::Resource(access),
             None => Target::Path {
                 verb: verb_of(self.method),
                 path: self.uri.path(),
@@ -69,14 +74,9 @@ impl Served<'_> {
     /// Appends the record as a line of JSON.
     pub(super) fn write_line(&self, rule: &AuditRule, lines: &mut Vec<u8>) {
         let notes = self.notes;
-        let target = self.target();
-        let (verb, object_ref) = match (target, notes.request()) {
-            (Target::Resource(access), Some(request)) => {
-                let version = request.kind().version;
-                (access.verb, Some(ObjectReference::new(access, version)))
-            }
-            (Target::Resource(access), None) => (access.verb, None),
-            (Target::Path { verb, .. }, _) => (verb, None),
+        let (verb, object_ref) = match notes.access() {
+            Some((access, version)) => (access.verb, Some(ObjectReference::new(access, version))),
+            None => (verb_of(self.method), None),
         };
         let decision = notes.decision();
         let mut annotations = notes.annotations();
@@ -103,7 +103,16 @@ impl Served<'_> {
         let uri = without_credentials(self.uri.path_and_query().map_or("/", |path| path.as_str()));
         let uri = shortened(&uri);
         let user_agent = self.user_agent.and_then(|agent| agent.to_str().ok());
-        let (user_agent, message) = (shortened(user_agent.unwrap_or_default()), shortened(self.message));
+        // Errors of decoding, validation and admission can quote the object. They come after the permission check.
+        let was_refused = decision
+            .as_ref()
+            .map_or(REFUSALS.contains(&self.code), |decision| !decision.is_allowed);
+        let message = if notes.is_confidential() && !was_refused {
+            ""
+        } else {
+            self.message
+        };
+        let (user_agent, message) = (shortened(user_agent.unwrap_or_default()), shortened(message));
         let event = AuditEvent {
             level: rule.level,
             audit_id: notes.id().to_str().unwrap_or_default(),

@@ -106,3 +106,21 @@ async fn without_room_records_are_dropped_and_counted() {
     blocked.flush().await;
     assert_eq!(blocked.dropped(), 1);
 }
+
+#[tokio::test]
+async fn strangers_cannot_push_other_records_out() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let log = log(directory.path());
+    let path = format!("/{}", "x".repeat(AUDIT_TEXT_MAX_BYTES));
+    for _ in 0..2 * AUDIT_STRANGERS_BURST_BYTES / AUDIT_TEXT_MAX_BYTES {
+        record(&log, &path, 401);
+    }
+    assert!(log.dropped() > 0);
+    record(&log, "/joined", 200);
+    assert_eq!(paths(&log, AuditFilter::default(), 1).await.0, ["/joined"]);
+
+    let mut allowance = Allowance::default();
+    assert!(allowance.take(AUDIT_STRANGERS_BURST_BYTES, 10));
+    assert!(!allowance.take(1, 9) && !allowance.take(1, 10));
+    assert!(allowance.take(AUDIT_STRANGERS_BYTES_PER_SECOND, 11) && !allowance.take(1, 11));
+}

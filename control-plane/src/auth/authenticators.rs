@@ -24,7 +24,7 @@ pub struct AuthenticationConfig {
     pub settings: AuthenticationSettings,
     /// The file. Its changes take effect while the server runs.
     pub file: Option<PathBuf>,
-    /// Webhook that is asked about tokens that nobody else knows.
+    /// Webhook that is asked about tokens that no other authenticator knows.
     pub webhook: Option<TokenWebhookConfig>,
 }
 
@@ -135,7 +135,7 @@ mod tests {
         };
         let until = async |is_open: bool| {
             let changed = async {
-                while authenticators.active().anonymous().admits("/version") != is_open {
+                while authenticators.active().anonymous().allows("/version") != is_open {
                     sleep(CONFIGURATION_FILE_CHECK_PERIOD / 2).await;
                 }
             };

@@ -54,6 +54,20 @@ pub struct Authorizer {
 pub trait NodeObjects: Send + Sync + 'static {
     /// Returns true if the node may access the object.
     fn may(&self, node: &str, access: Access<'_>) -> bool;
+
+    /// Returns how the node's name relates to an installation of the agent.
+    fn name_of(&self, node: &str, installation: Option<&str>) -> NodeName;
+}
+
+/// Relation between a node's certificate and the `Node` of its name. A certificate outlives the node that it was made for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeName {
+    /// The node belongs to the installation in the certificate.
+    Own,
+    /// There is no such node. Pods that still name it belong to an agent that is unknown now.
+    Free,
+    /// The node belongs to another installation.
+    Taken,
 }
 
 /// Priority of a request by the flow schemas.
@@ -252,6 +266,12 @@ impl Authorizer {
         self.priority(user, target).map(|priority| priority.uids)
     }
 
+    /// Returns how a node's name relates to an installation of the agent.
+    pub(super) fn node_name(&self, node: &str, installation: Option<&str>) -> NodeName {
+        let nodes = self.nodes.get();
+        nodes.map_or(NodeName::Own, |nodes| nodes.name_of(node, installation))
+    }
+
     /// Returns true if the user is a node, and the object belongs to it.
     fn may_as_node(&self, user: &UserInfo, access: Access<'_>) -> bool {
         match (standing(user), self.nodes.get()) {
@@ -362,7 +382,7 @@ pub(super) fn node_of(user: &UserInfo) -> Option<&str> {
     }
 }
 
-fn may_by_standing(user: &UserInfo, access: Access<'_>) -> bool {
+pub(super) fn may_by_standing(user: &UserInfo, access: Access<'_>) -> bool {
     match standing(user) {
         Standing::Superuser => true,
         Standing::Other => false,

@@ -1,6 +1,6 @@
 //! Table of the roles that may call each gRPC method. Methods that are not in the table are refused.
 //!
-//! The router checks the table before a service receives the call. What a caller may do with an object is decided by
+//! The router checks the table before a service receives the call. Access to an object is decided by
 //! [`RequestPermit`](super::RequestPermit).
 
 use super::{Identity, Role};
@@ -16,11 +16,14 @@ const SERVERS: &[Role] = &[Role::Server];
 const ADMINS: &[Role] = &[Role::Admin];
 const NODES: &[Role] = &[Role::Node];
 
-/// Services whose methods all admit the same roles.
+/// Services whose methods all permit the same roles.
 const SERVICES: &[(&str, &[Role])] = &[
     ("trireme.peer.v1.Peer", SERVERS),
     ("trireme.v1.ServerInternal", SERVERS),
     ("trireme.v1.NodeAgent", NODES),
+    // The schedule decides where all data is sent.
+    ("trireme.v1.Backups", ADMINS),
+    ("trireme.v1.Drills", ADMINS),
     // These return static data.
     ("grpc.health.v1.Health", ANYONE),
     ("grpc.reflection.v1.ServerReflection", ANYONE),
@@ -50,6 +53,14 @@ const METHODS: &[(&str, &[Role])] = &[
     ("trireme.v1.Keys/GetRecoveryKey", ADMINS),
     ("trireme.v1.Keys/ListCertificates", ADMINS),
     ("trireme.v1.Keys/RotateAuthority", ADMINS),
+    // An upgrade runs the caller's program on every machine.
+    ("trireme.v1.Upgrades/BeginUpgrade", ADMINS),
+    ("trireme.v1.Upgrades/ShowUpgrade", ADMINS),
+    ("trireme.v1.Upgrades/CancelUpgrade", ADMINS),
+    ("trireme.v1.Upgrades/FinalizeUpgrade", ADMINS),
+    ("trireme.v1.Upgrades/ReportPrograms", SERVERS),
+    ("trireme.v1.Upgrades/PrepareProgram", SERVERS),
+    ("trireme.v1.Upgrades/FetchProgram", &[Role::Server, Role::Node]),
     // Every user may know the kinds and their documentation.
     ("trireme.v1.Resources/Discover", IDENTIFIED),
     ("trireme.v1.Resources/Explain", IDENTIFIED),
@@ -62,13 +73,14 @@ const METHODS: &[(&str, &[Role])] = &[
     ("trireme.v1.Resources/Update", IDENTIFIED),
     ("trireme.v1.Resources/Patch", USERS),
     ("trireme.v1.Resources/Delete", IDENTIFIED),
+    ("trireme.v1.Resources/History", USERS),
     ("trireme.v1.Resources/Logs", USERS),
     ("trireme.v1.Resources/OpenStream", USERS),
 ];
 
 /// Returns the roles that may call the method at `path` (`/package.Service/Method`); none for an unknown method.
 #[must_use]
-pub fn roles_admitted(path: &str) -> &'static [Role] {
+pub fn permitted_roles(path: &str) -> &'static [Role] {
     let method = path.strip_prefix('/').unwrap_or(path);
     let service = method.split('/').next().unwrap_or_default();
     let by_method = METHODS.iter().find(|(name, _)| *name == method);
@@ -77,18 +89,18 @@ pub fn roles_admitted(path: &str) -> &'static [Role] {
         .map_or(&[], |(_, roles)| roles)
 }
 
-/// The caller of a gRPC method, whose role admits the method.
+/// The caller of a gRPC method, whose role permits the method.
 #[derive(Debug, Clone)]
 pub struct Caller(Identity);
 
 impl Caller {
-    /// Checks that the role of `identity` admits the method at `path`. The router does so once for each call, and attaches the
+    /// Checks that the role of `identity` permits the method at `path`. The router does so once for each call, and attaches the
     /// result to the request.
     ///
     /// # Errors
     /// `Unauthorized` for a client without a certificate, else `Forbidden`.
     pub fn authorize(identity: &Identity, path: &str) -> Result<Self, ApiError> {
-        if roles_admitted(path).contains(&identity.role()) {
+        if permitted_roles(path).contains(&identity.role()) {
             return Ok(Self(identity.clone()));
         }
         let method = path.strip_prefix('/').unwrap_or(path);
@@ -138,8 +150,8 @@ mod tests {
         assert!(methods.len() > 20, "{methods:?}");
         for method in &methods {
             assert!(
-                !roles_admitted(method).is_empty(),
-                "{method} admits nobody: give it a line"
+                !permitted_roles(method).is_empty(),
+                "{method} permits no role: give it a line"
             );
         }
         for (line, _) in METHODS {
@@ -164,6 +176,10 @@ mod tests {
             ("/trireme.v1.Cluster/RenewCertificate", false),
             ("/trireme.v1.Cluster/Status", false),
             ("/trireme.v1.Cluster/Backup", false),
+            ("/trireme.v1.Backups/ListBackups", false),
+            ("/trireme.v1.Upgrades/BeginUpgrade", false),
+            ("/trireme.v1.Upgrades/FetchProgram", false),
+            ("/trireme.v1.Drills/StartDrill", false),
             ("/trireme.v1.Cluster/CreateUserCertificate", false),
             ("/trireme.v1.NodeAgent/Session", false),
             ("/trireme.v1.NodeAgent/CreatePodToken", false),
@@ -179,6 +195,12 @@ mod tests {
             ("/trireme.v1.Cluster/CreateToken", [true, true, false, false]),
             ("/trireme.v1.Cluster/RemoveMember", [true, true, false, false]),
             ("/trireme.v1.Cluster/Backup", [true, false, false, false]),
+            ("/trireme.v1.Backups/SetBackupSchedule", [true, false, false, false]),
+            ("/trireme.v1.Upgrades/BeginUpgrade", [true, false, false, false]),
+            ("/trireme.v1.Upgrades/FinalizeUpgrade", [true, false, false, false]),
+            ("/trireme.v1.Upgrades/PrepareProgram", [false, true, false, false]),
+            ("/trireme.v1.Upgrades/FetchProgram", [false, true, true, false]),
+            ("/trireme.v1.Drills/StartDrill", [true, false, false, false]),
             ("/trireme.v1.Resources/Get", [true, true, true, false]),
             ("/trireme.v1.Resources/List", [true, true, true, false]),
             ("/trireme.v1.Cluster/ReadAudit", [true, false, false, false]),

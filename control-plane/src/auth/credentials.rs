@@ -1,12 +1,12 @@
 //! Validity of a caller's credentials beyond the request that they were checked for.
 //!
-//! A watch can last for hours. [`Credentials`] tell when it must end.
+//! A watch or a stream can last for hours. [`Credentials`] tell when it must end.
 
 use std::{fmt, future::pending, sync::Arc, time::Duration};
 
 use tokio::time::sleep;
 
-use super::{Identity, RequestInfo, Role, permit, request::Selected};
+use super::{Identity, Role};
 use crate::{limits::CREDENTIALS_CHECK_PERIOD, status::ApiError};
 
 /// State that the validity of credentials depends on.
@@ -28,10 +28,34 @@ impl Credentials {
         }
     }
 
+    /// Returns the same credentials, which also end once `condition` is false.
+    #[must_use]
+    pub(crate) fn provided_that(self, condition: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        let Self { expires_at, is_valid } = self;
+        let both = move || is_valid.as_ref().is_none_or(|is_valid| is_valid()) && condition();
+        Self {
+            expires_at,
+            is_valid: Some(Arc::new(both)),
+        }
+    }
+
     /// Returns true if they have expired.
     #[must_use]
     pub fn have_expired(&self, now: i64) -> bool {
         self.expires_at.is_some_and(|end| end <= now)
+    }
+
+    /// Does some work until they expire; `None` if it is not complete by then. `now` is in seconds since 1970.
+    pub(crate) async fn while_valid<T>(&self, now: i64, work: impl Future<Output = T>) -> Option<T> {
+        // A resumed TLS session can begin with an expired certificate.
+        if self.have_expired(now) {
+            return None;
+        }
+        tokio::select! {
+            biased;
+            _ = expired(self.expires_at, now) => None,
+            done = work => Some(done),
+        }
     }
 }
 
@@ -50,11 +74,10 @@ pub(super) async fn expired(expires_at: Option<i64>, now: i64) -> ApiError {
 }
 
 /// Waits until the caller may no longer do what it was permitted: its credentials have ended, or a role or binding was taken
-/// away. Returns the reason.
+/// away, so that `refusal` returns an error. Returns the reason.
 pub(super) async fn permission_lost(
     identity: Identity,
-    info: Arc<RequestInfo>,
-    selected: Selected,
+    refusal: impl Fn(&Identity) -> Option<ApiError> + Send + Sync,
     now: i64,
 ) -> ApiError {
     let credentials = identity.credentials().clone();
@@ -64,11 +87,11 @@ pub(super) async fn permission_lost(
         let mut changes = identity.authorizer().changes();
         loop {
             changes.borrow_and_update();
-            if permit::reason_for(&identity, &info, &selected).is_none() {
-                return permit::forbidden_request(&identity, &info);
+            if let Some(error) = refusal(&identity) {
+                return error;
             }
             if credentials.is_valid.as_ref().is_some_and(|is_valid| !is_valid()) {
-                return ApiError::unauthorized("the caller's token is not valid any more");
+                return ApiError::unauthorized("the caller's credentials are not valid any more");
             }
             let check = async {
                 if must_be_checked {
@@ -104,5 +127,14 @@ mod tests {
         for now in [40, 100, 200] {
             assert_eq!(expired(Some(100), now).await.reason(), Reason::Unauthorized);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_ends_with_its_credentials() {
+        let credentials = Credentials::until(Some(100));
+        assert_eq!(credentials.while_valid(99, async {}).await, Some(()));
+        assert_eq!(credentials.while_valid(100, async {}).await, None);
+        assert_eq!(credentials.while_valid(50, pending::<()>()).await, None);
+        assert_eq!(Credentials::default().while_valid(100, async {}).await, Some(()));
     }
 }

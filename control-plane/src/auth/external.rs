@@ -1,31 +1,30 @@
 //! Authorizes requests for resources of other API servers, whose kinds this server does not know.
 
+use futures::FutureExt;
 use trireme_logic::{audit::Target, rbac::Access};
+use trireme_proto::{api::meta::v1::Time, v1::ResourceRef};
 use trireme_store::kv::Revision;
 
 use super::{
-    RawRequest, Role,
+    Identity, PermissionEnd, RawRequest, Role, Verb,
+    credentials::permission_lost,
     permit::{forbidden_access, no_credentials},
 };
 use crate::status::ApiError;
 
-/// Checks that the caller may make a request, with the roles and bindings of `revision`.
+/// Checks that the caller may make a request, with the roles and bindings of `revision`. Returns the end of this permission.
 ///
 /// # Errors
 /// Those of [`RequestPermit::authorize`](super::RequestPermit::authorize).
-pub(crate) async fn authorize_external(raw: &RawRequest<'_>, revision: Revision) -> Result<(), ApiError> {
+pub(crate) async fn authorize_external(
+    raw: &RawRequest<'_>,
+    revision: Revision,
+    now: Time,
+) -> Result<PermissionEnd, ApiError> {
     let (identity, resource) = (raw.identity, raw.resource);
-    let access = Access {
-        verb: raw.verb.as_str(),
-        group: &resource.group,
-        resource: &resource.resource,
-        subresource: &resource.subresource,
-        namespace: &resource.namespace,
-        name: match resource.name.as_str() {
-            "" => raw.selected_name().unwrap_or_default(),
-            name => name,
-        },
-    };
+    identity.note(|notes| notes.set_external(raw.verb, resource));
+    let mut access = access_to(raw.verb, resource);
+    access.name = raw.selected_name().unwrap_or(access.name);
     if !identity.may(access) {
         identity.authorizer().reach(revision).await;
         if !identity.may(access) {
@@ -44,5 +43,28 @@ pub(crate) async fn authorize_external(raw: &RawRequest<'_>, revision: Revision)
         identity.note(|notes| notes.set_flow(priority.uids.clone()));
         priority.require_open()?;
     }
-    Ok(())
+    let verb = raw.verb;
+    let named = ResourceRef {
+        name: access.name.to_owned(),
+        ..resource.clone()
+    };
+    let refusal = move |identity: &Identity| {
+        let access = access_to(verb, &named);
+        (!identity.may(access)).then(|| forbidden_access(identity, access))
+    };
+    Ok(PermissionEnd::at(
+        permission_lost(identity.clone(), refusal, now.seconds).boxed(),
+    ))
+}
+
+/// Returns the access that a verb needs to the named resource.
+pub(super) fn access_to(verb: Verb, resource: &ResourceRef) -> Access<'_> {
+    Access {
+        verb: verb.as_str(),
+        group: &resource.group,
+        resource: &resource.resource,
+        subresource: &resource.subresource,
+        namespace: &resource.namespace,
+        name: &resource.name,
+    }
 }

@@ -13,14 +13,18 @@ use serde_json::Value;
 use trireme_logic::{
     audit::{AuditLevel, AuditPolicy, Target},
     kinds,
+    rbac::Access,
 };
-use trireme_proto::api::authentication::v1::UserInfo;
+use trireme_proto::{api::authentication::v1::UserInfo, v1::ResourceRef};
 
-use super::{RequestInfo, Subresource};
+use super::{RequestInfo, Subresource, Verb, external::access_to};
 use crate::limits::{AUDIT_ANNOTATIONS_MAX, WARNINGS_MAX};
 
 /// Kinds whose objects are never recorded, by group and plural.
 const CONFIDENTIAL: [(&str, &str); 2] = [("", "secrets"), ("authentication.k8s.io", "tokenreviews")];
+
+/// Subresource of nodes whose permission opens their pages of metrics.
+pub(super) const NODE_METRICS: &str = "metrics";
 
 /// Facts about one request.
 #[derive(Debug)]
@@ -32,6 +36,10 @@ pub struct RequestNotes {
     user: OnceLock<Arc<UserInfo>>,
     acts_as: OnceLock<Arc<UserInfo>>,
     request: OnceLock<Arc<RequestInfo>>,
+    /// Verb and names of a request for an aggregated API server.
+    external: OnceLock<(Verb, ResourceRef)>,
+    /// Set if a request to `nodes/proxy` reads only a page of metrics.
+    node_metrics: OnceLock<()>,
     decision: Mutex<Option<Decision>>,
     flow: OnceLock<FlowUids>,
     name: OnceLock<String>,
@@ -79,6 +87,8 @@ impl RequestNotes {
             user: OnceLock::new(),
             acts_as: OnceLock::new(),
             request: OnceLock::new(),
+            external: OnceLock::new(),
+            node_metrics: OnceLock::new(),
             decision: Mutex::default(),
             flow: OnceLock::new(),
             name: OnceLock::new(),
@@ -108,6 +118,16 @@ impl RequestNotes {
     pub(crate) fn set_decision(&self, request: &Arc<RequestInfo>, decision: Decision) {
         self.set_request(request);
         *self.decision.lock().unwrap_or_else(PoisonError::into_inner) = Some(decision);
+    }
+
+    /// Notes a request for a resource of an aggregated API server.
+    pub(super) fn set_external(&self, verb: Verb, resource: &ResourceRef) {
+        let _ = self.external.set((verb, resource.clone()));
+    }
+
+    /// Notes that the request is one for `nodes/metrics`, so that a policy can tell scrapes from other proxied requests.
+    pub(super) fn set_node_metrics(&self) {
+        let _ = self.node_metrics.set(());
     }
 
     pub(crate) fn set_flow(&self, flow: FlowUids) {
@@ -159,12 +179,19 @@ impl RequestNotes {
         std::mem::take(&mut *self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// Returns true if the objects of the request must not be recorded.
+    pub(crate) fn is_confidential(&self) -> bool {
+        self.request.get().is_some_and(|request| {
+            let kind = kinds::stored_as(request.kind());
+            CONFIDENTIAL.contains(&(kind.group, kind.plural)) || request.subresource() == Subresource::Token
+        })
+    }
+
     fn wants(&self, level: AuditLevel) -> bool {
         let (Some(policy), Some(request)) = (&self.policy, self.request.get()) else {
             return false;
         };
-        let kind = kinds::stored_as(request.kind());
-        if CONFIDENTIAL.contains(&(kind.group, kind.plural)) || request.subresource() == Subresource::Token {
+        if self.is_confidential() {
             return false;
         }
         let nobody = UserInfo::default();
@@ -197,10 +224,30 @@ impl RequestNotes {
         self.request.get()
     }
 
+    /// Returns the access of a request for a resource of this or an aggregated API server, and the API version.
+    #[must_use]
+    pub fn access(&self) -> Option<(Access<'_>, &str)> {
+        if let Some(request) = self.request.get() {
+            let mut access = request.access(self.name());
+            if self.node_metrics.get().is_some() {
+                access.subresource = NODE_METRICS;
+            }
+            return Some((access, request.kind().version));
+        }
+        let (verb, resource) = self.external.get()?;
+        Some((access_to(*verb, resource), resource.version.as_str()))
+    }
+
     /// Returns the outcome of the permission check.
     #[must_use]
     pub fn decision(&self) -> Option<Decision> {
         self.decision.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns true if the latest permission check allowed the request.
+    pub(crate) fn is_allowed(&self) -> bool {
+        let decision = self.decision.lock().unwrap_or_else(PoisonError::into_inner);
+        decision.as_ref().is_some_and(|decision| decision.is_allowed)
     }
 
     /// Returns the request's place among the priorities.

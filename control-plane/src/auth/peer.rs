@@ -15,7 +15,8 @@ use super::{Credentials, Identity};
 #[cfg(any(test, feature = "sim"))]
 use crate::pki::Subject;
 use crate::{
-    pki::{expiry_of, installation_of, issuer_of, subject_of},
+    limits::WATCHED_VALIDITY_MIN,
+    pki::{expiry_of, installation_of, issuer_of, subject_of, validity_of},
     status::ApiError,
 };
 
@@ -32,6 +33,8 @@ struct Inner {
     flow: Flow,
     /// Expiry of the certificate, in seconds since 1970; 0 if the client presented none.
     certificate_end_seconds: i64,
+    /// True for a certificate that is valid for at least [`WATCHED_VALIDITY_MIN`].
+    is_long_lived: bool,
     /// Name of the authority that signed the certificate; empty if the client presented none.
     certificate_issuer: String,
 }
@@ -55,6 +58,7 @@ impl Peer {
             address,
             flow,
             certificate_end_seconds: certificate.and_then(expiry_of).unwrap_or_default(),
+            is_long_lived: certificate.and_then(validity_of) >= Some(WATCHED_VALIDITY_MIN),
             certificate_issuer: certificate.and_then(issuer_of).unwrap_or_default(),
         }))
     }
@@ -77,6 +81,7 @@ impl Peer {
             address: SocketAddr::from(([127, 0, 0, 1], 1)),
             flow,
             certificate_end_seconds: 0,
+            is_long_lived: false,
             certificate_issuer: String::new(),
         }))
     }
@@ -105,6 +110,11 @@ impl Peer {
         self.0.certificate_end_seconds
     }
 
+    /// Returns the same expiry for the metrics; `None` without a certificate, and for one that is meant to expire soon.
+    pub(crate) fn watched_end_seconds(&self) -> Option<i64> {
+        self.0.is_long_lived.then_some(self.0.certificate_end_seconds)
+    }
+
     /// Returns the name of the authority that signed the connection's certificate; empty if there is none.
     #[must_use]
     pub fn certificate_issuer(&self) -> &str {
@@ -115,5 +125,40 @@ impl Peer {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.0.address
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use jiff::Timestamp;
+    use rustls_pki_types::pem::PemObject;
+
+    use super::*;
+    use crate::{
+        limits::{CLOCK_SKEW, USER_VALIDITY_DEFAULT},
+        pki::{CertificateAuthority, Profile},
+    };
+
+    /// Short-lived certificates keep the stock alert firing: kubevirt/kubevirt#13548.
+    #[test]
+    fn only_the_expiry_of_long_lived_certificates_is_watched() {
+        let now = Timestamp::from_second(1_800_000_000).expect("in range");
+        let authority = CertificateAuthority::create("c1", now).expect("an authority");
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let shortest = WATCHED_VALIDITY_MIN.saturating_sub(CLOCK_SKEW);
+        for (validity, is_watched) in [
+            (USER_VALIDITY_DEFAULT, false),
+            (shortest.saturating_sub(Duration::from_secs(1)), false),
+            (shortest, true),
+        ] {
+            let profile = Profile::user("ann", &[], validity).expect("a profile");
+            let issued = authority.issue_with_key(&profile, [7; 16], now).expect("issued");
+            let certificate = CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).expect("PEM");
+            let peer = Peer::authenticate(Some(&certificate), address);
+            assert_eq!(peer.watched_end_seconds().is_some(), is_watched, "{validity:?}");
+        }
+        assert_eq!(Peer::authenticate(None, address).watched_end_seconds(), None);
     }
 }

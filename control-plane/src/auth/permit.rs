@@ -13,15 +13,17 @@ use trireme_logic::{
     object::ObjectKey,
     rbac::{self, Access},
 };
+use trireme_proto::api::meta::v1::Time;
 use trireme_store::{
     flow_control::{PriorityLevel, Requester},
     kv::{Leadership, Revision},
 };
 
 use super::{
-    Authorizer, FieldManager, Identity, RawRequest, RequestInfo, Role, Subresource, Verb,
-    authorizer::Priority,
+    Authorizer, FieldManager, Identity, NodeName, PermissionEnd, RawRequest, RequestInfo, Role, Subresource, Verb,
+    authorizer::{Priority, may_by_standing},
     credentials::{expired, permission_lost},
+    notes::{NODE_METRICS, RequestNotes},
     priority_level_of,
     request::Selected,
 };
@@ -141,11 +143,21 @@ impl Permit {
         match (&self.scope, self.identity.role()) {
             // Roles do not restrict administrators.
             (Scope::Request(_), Role::Admin) => expired(self.identity.credentials().expires_at, now).boxed(),
-            (Scope::Request(info), Role::User | Role::Node) => {
-                permission_lost(self.identity.clone(), info.clone(), self.selected.clone(), now).boxed()
+            (Scope::Request(info), Role::User | Role::Node | Role::Anonymous) => {
+                let (info, selected) = (info.clone(), self.selected.clone());
+                let refusal = move |identity: &Identity| {
+                    let is_refused = reason_for(identity, &info, &selected).is_none();
+                    is_refused.then(|| forbidden_request(identity, &info))
+                };
+                permission_lost(self.identity.clone(), refusal, now).boxed()
             }
             _ => pending().boxed(),
         }
+    }
+
+    /// Returns the same moment for a request with several parts that must end.
+    pub(crate) fn end(&self, now: Time) -> PermissionEnd {
+        PermissionEnd::at(self.lost(now.seconds))
     }
 
     pub(crate) fn fence(&self) -> Option<Leadership> {
@@ -240,17 +252,42 @@ impl RequestPermit {
     /// Those of [`RequestInfo::parse`]; [`Forbidden`](crate::status::Reason::Forbidden), or
     /// [`Unauthorized`](crate::status::Reason::Unauthorized) for a client without credentials.
     pub fn authorize(raw: &RawRequest<'_>) -> Result<Self, ApiError> {
+        Self::authorize_part(raw, raw.selected())
+    }
+
+    /// Authorizes a request to `nodes/proxy` that reads a page of metrics. As at a kubelet's own port, the permission for
+    /// `nodes/metrics` suffices; that for `nodes/proxy` would also open the logs of all pods.
+    ///
+    /// # Errors
+    /// As [`authorize`](Self::authorize).
+    pub(crate) async fn authorize_node_metrics(raw: &RawRequest<'_>, revision: Revision) -> Result<Self, ApiError> {
+        raw.identity.note(RequestNotes::set_node_metrics);
+        let selected = Selected {
+            is_node_metrics: true,
+            ..Selected::default()
+        };
+        if let Ok(permit) = Self::authorize_part(raw, selected.clone()) {
+            return Ok(permit);
+        }
+        raw.identity.authorizer().reach(revision).await;
+        Self::authorize_part(raw, selected)
+    }
+
+    fn authorize_part(raw: &RawRequest<'_>, selected: Selected) -> Result<Self, ApiError> {
         let identity = raw.identity;
         let info = Arc::new(RequestInfo::parse(raw)?);
         record("verb", || info.verb().as_str());
         record("resource", || info.resource());
         record("object", || info.key());
-        let selected = raw.selected();
         let reason = reason_for(identity, &info, &selected);
         identity.note(|notes| notes.set_decision(&info, reason.as_ref().into()));
         if reason.is_none() {
             if identity.role() == Role::Anonymous {
                 return Err(no_credentials());
+            }
+            if selected.is_node_metrics {
+                // The error must not suggest the wider permission.
+                return Err(forbidden_access(identity, node_metrics(info.access(None))));
             }
             return Err(forbidden_request(identity, &info));
         }
@@ -303,18 +340,52 @@ pub(crate) fn no_credentials() -> ApiError {
 }
 
 /// Returns the reason why the caller may do this, or `None` if it may not.
-pub(super) fn reason_for(identity: &Identity, info: &RequestInfo, selected: &Selected) -> Option<String> {
+fn reason_for(identity: &Identity, info: &RequestInfo, selected: &Selected) -> Option<String> {
     let access = info.access(selected.name.as_deref());
+    match node_name_of(identity) {
+        Some(NodeName::Taken) => return None,
+        Some(NodeName::Free) => return may_by_standing(identity.user_info(), access).then(String::new),
+        Some(NodeName::Own) | None => {}
+    }
     identity.authorizer().explain(identity.user_info(), access).or_else(|| {
+        if selected.is_node_metrics {
+            return identity
+                .authorizer()
+                .explain(identity.user_info(), node_metrics(access));
+        }
         // A node may list its pods.
         let is_own = selected.node.is_some() && selected.node.as_deref() == identity.node_name();
         (is_own && is_kind(info.kind(), "", "pods")).then(String::new)
     })
 }
 
+/// Turns an access to `nodes/proxy` into one to `nodes/metrics`.
+fn node_metrics(access: Access<'_>) -> Access<'_> {
+    Access {
+        subresource: NODE_METRICS,
+        ..access
+    }
+}
+
+/// Returns how the caller relates to the node of its name; `None` unless it has the certificate of a node.
+fn node_name_of(identity: &Identity) -> Option<NodeName> {
+    let name = || {
+        identity
+            .authorizer()
+            .node_name(identity.name(), identity.installation())
+    };
+    (identity.role() == Role::Node).then(name)
+}
+
 /// Returns the error for a request without permission.
-pub(super) fn forbidden_request(identity: &Identity, info: &RequestInfo) -> ApiError {
-    forbidden(identity, info.verb(), info.kind(), info.subresource(), info.key())
+fn forbidden_request(identity: &Identity, info: &RequestInfo) -> ApiError {
+    let error = forbidden(identity, info.verb(), info.kind(), info.subresource(), info.key());
+    let cause = match node_name_of(identity) {
+        Some(NodeName::Taken) => "the node name belongs to another installation of the agent",
+        Some(NodeName::Free) => "the node does not exist",
+        Some(NodeName::Own) | None => return error,
+    };
+    ApiError::forbidden(format!("{}: {cause}", error.message()))
 }
 
 /// Returns true if `kind` is the named one, in any version.

@@ -33,6 +33,8 @@ pub(super) struct Selected {
     pub(super) name: Option<String>,
     /// Node of all pods.
     pub(super) node: Option<String>,
+    /// The request reads only a page of a node's metrics. The permission for `nodes/metrics` suffices.
+    pub(super) is_node_metrics: bool,
 }
 
 impl RawRequest<'_> {
@@ -49,6 +51,7 @@ impl RawRequest<'_> {
         Selected {
             name: self.selected_name().map(str::to_owned),
             node: self.value_of("spec.nodeName=").map(str::to_owned),
+            is_node_metrics: false,
         }
     }
 
@@ -408,7 +411,7 @@ fn check_names(info: &KindInfo, verb: Verb, resource: &ResourceRef, one_object: 
 }
 
 fn is_path_segment(name: &str) -> bool {
-    name.len() <= 253 && !matches!(name, "." | "..") && !name.bytes().any(|byte| matches!(byte, b'/' | b'%' | 0..=0x1f))
+    names::name_in_requests(name).is_empty()
 }
 
 #[cfg(test)]

@@ -105,9 +105,6 @@ impl AuthorityRotations {
     }
 
     /// Begins a replacement. Returns false if another one was begun in the meantime; `present` is the one to overwrite.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn begin(
         &self,
         old: Arc<CertificateAuthority>,
@@ -124,18 +121,12 @@ impl AuthorityRotations {
     }
 
     /// Allows that the old authority is dropped. Returns false if the record was changed in the meantime.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn allow_finish(&self, present: &RecordedRotation) -> Result<bool, KvError> {
         self.replace(present.revision, Some((&present.rotation, true)), None)
             .await
     }
 
     /// Begins the next step. Does nothing if the record was changed in the meantime.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn advance(
         &self,
         present: &RecordedRotation,
@@ -151,9 +142,6 @@ impl AuthorityRotations {
     }
 
     /// Removes the record. Does nothing if it was changed in the meantime.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn end(&self, present: &RecordedRotation, leadership: Leadership) -> Result<(), KvError> {
         self.replace(present.revision, None, Some(leadership)).await.map(drop)
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ring::{
-    aead::LessSafeKey,
+    aead::{AES_256_GCM, LessSafeKey, UnboundKey},
     hkdf::{HKDF_SHA256, Salt},
 };
 
@@ -73,13 +73,21 @@ impl ClusterKey {
     }
 
     /// Seals a key of the cluster. `name` is the key's name in the store.
-    pub(super) fn seal(&self, name: &str, plain: &[u8], nonce: NonceBytes) -> Vec<u8> {
+    pub(crate) fn seal(&self, name: &str, plain: &[u8], nonce: NonceBytes) -> Vec<u8> {
         sealing::seal(&self.cipher(), name.as_bytes(), nonce, &[], plain)
     }
 
     /// Opens a key of the cluster; `None` if it is damaged or belongs to another cluster.
-    pub(super) fn open(&self, name: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn open(&self, name: &str, sealed: &[u8]) -> Option<Vec<u8>> {
         sealing::open(&self.cipher(), name.as_bytes(), sealed)
+    }
+
+    /// Derives the cipher of the sealed file with this header.
+    pub(super) fn file_cipher(&self, header: &[u8]) -> LessSafeKey {
+        let secret = Salt::new(HKDF_SHA256, header).extract(&self.0);
+        let info = [&b"sealed file"[..]];
+        let derived = secret.expand(&info, &AES_256_GCM);
+        LessSafeKey::new(UnboundKey::from(derived.expect("HKDF-SHA256 yields keys of 32 bytes")))
     }
 
     fn cipher(&self) -> LessSafeKey {

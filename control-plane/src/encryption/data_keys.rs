@@ -120,9 +120,6 @@ impl DataKeys {
     }
 
     /// Encrypts with a new key from now on, and returns its id.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn rotate(&self) -> Result<String, KvError> {
         let id = self.create(false).await?;
         self.read(Consistency::Linearizable).await?;
@@ -130,9 +127,6 @@ impl DataKeys {
     }
 
     /// Counts the Secrets of each key.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn uses(&self) -> Result<KeyUses, KvError> {
         self.read(Consistency::Linearizable).await?;
         let mut counts: BTreeMap<String, u64> = BTreeMap::new();
@@ -270,7 +264,7 @@ impl DataKeys {
                 let Some(id) = id_of(kv) else { continue };
                 let stored = StoredKey::decode(kv.value.clone()).unwrap_or_default();
                 if !usable.contains_key(id)
-                    && let Some(key) = self.open(id, &stored)
+                    && let Some(key) = stored.open(id, &self.cluster_key)
                 {
                     usable.insert(id.to_owned(), Arc::new(key));
                 }
@@ -307,11 +301,6 @@ impl DataKeys {
         Ok(revision)
     }
 
-    fn open(&self, id: &str, stored: &StoredKey) -> Option<DataKey> {
-        let secret = self.cluster_key.open(id, &stored.sealed)?;
-        Some(DataKey::new(id, secret.as_slice().try_into().ok()?))
-    }
-
     /// Reads all keys. Returns a watcher for the next change.
     async fn read_and_watch(&self) -> Result<Box<dyn Watcher>, KvError> {
         let revision = self.read(Consistency::Serializable).await?;
@@ -326,6 +315,34 @@ impl DataKeys {
 impl std::fmt::Debug for DataKeys {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("DataKeys")
+    }
+}
+
+impl StoredKey {
+    fn open(&self, id: &str, cluster_key: &ClusterKey) -> Option<DataKey> {
+        let secret = cluster_key.open(id, &self.sealed)?;
+        Some(DataKey::new(id, secret.as_slice().try_into().ok()?))
+    }
+}
+
+/// The data keys of a state that no server runs, such as that of a backup.
+#[derive(Default)]
+pub(crate) struct StoredKeys(KeyRing);
+
+impl StoredKeys {
+    /// Adds a key from below [`DATA_KEYS_PREFIX`], unless it is damaged.
+    pub(crate) fn add(&mut self, kv: &KeyValue, cluster_key: &ClusterKey) {
+        let stored = StoredKey::decode(kv.value.clone()).unwrap_or_default();
+        if let Some(id) = id_of(kv)
+            && let Some(key) = stored.open(id, cluster_key)
+        {
+            self.0.usable.insert(id.to_owned(), Arc::new(key));
+        }
+    }
+
+    /// Decrypts a value in place. A value that cannot be decrypted stays as it is.
+    pub(crate) fn decrypt(&self, kv: &mut KeyValue) {
+        self.0.decrypt(kv);
     }
 }
 

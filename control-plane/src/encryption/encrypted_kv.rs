@@ -21,7 +21,7 @@ use super::{
 use crate::limits::ENCRYPTED_WRITE_ATTEMPTS_MAX;
 
 /// Prefix of the keys whose values are encrypted.
-pub(super) const SECRETS: &str = "/registry/core/secrets/";
+pub(crate) const SECRETS: &str = "/registry/core/secrets/";
 
 static SECRETS_RANGE: LazyLock<KeyRange> = LazyLock::new(|| KeyRange::prefix(SECRETS));
 

@@ -14,6 +14,7 @@ mod data_key;
 mod data_keys;
 mod encrypted_kv;
 mod recovery;
+mod sealed_file;
 mod sealing;
 mod upkeep;
 
@@ -25,15 +26,13 @@ mod tests;
 pub use authority_rotation::{AUTHORITY_ROTATION, AuthorityRotations, RecordedRotation};
 pub use cluster_key::ClusterKey;
 pub use data_key::{OVERHEAD_BYTES, key_id_of};
+pub(crate) use data_keys::StoredKeys;
 pub use data_keys::{DATA_KEYS_PREFIX, DataKeys, KeyUse, KeyUses};
+pub(crate) use encrypted_kv::SECRETS;
 pub use encrypted_kv::{EncryptedKv, is_encrypted_kind};
 pub use recovery::{RECOVERY_RECORD, Recovery, RecoveryError, RecoveryKey, RecoveryRecord};
+pub(crate) use sealed_file::{SealedFile, SealedWriter};
 pub use upkeep::run;
 
 /// Keys in the store that a cluster cannot use without the old cluster key.
-pub const SEALED_PREFIXES: [&str; 4] = [
-    encrypted_kv::SECRETS,
-    DATA_KEYS_PREFIX,
-    RECOVERY_RECORD,
-    AUTHORITY_ROTATION,
-];
+pub const SEALED_PREFIXES: [&str; 4] = [SECRETS, DATA_KEYS_PREFIX, RECOVERY_RECORD, AUTHORITY_ROTATION];

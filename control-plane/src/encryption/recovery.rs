@@ -192,25 +192,23 @@ impl Recovery {
     }
 
     /// Returns the id of the recovery key. Creates the record if there is none, or if the authority was replaced.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn ensure(&self) -> Result<String, KvError> {
         Ok(self.present(false).await?.id())
     }
 
+    /// Returns the complete record and the key that opens it. The key does not count as fetched.
+    pub(crate) async fn record_and_key(&self) -> Result<(RecoveryRecord, RecoveryKey), KvError> {
+        let key = self.present(false).await?;
+        let (record, _) = self.read(Consistency::Linearizable).await?;
+        Ok((record.unwrap_or_default(), key))
+    }
+
     /// Returns the recovery key for an administrator, who then has fetched it.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn fetch(&self) -> Result<RecoveryKey, KvError> {
         self.present(true).await
     }
 
     /// Returns the id of the recovery key if no administrator has fetched it yet.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn unfetched(&self) -> Result<Option<String>, KvError> {
         let (record, _) = self.read(Consistency::Serializable).await?;
         let unfetched = record.filter(|record| record.fetched_at_seconds == 0);

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::time::timeout;
 use trireme_logic::{
     account_tokens::{Issue, IssueError, TokenClaims, TokenProblem, for_nodes::NodeRequest, identify, new_token},
+    admission::Operation,
     bootstrap_tokens::{BootstrapToken, BootstrapTokenError},
     field_error::FieldErrors,
     kinds::TOKEN_REQUEST,
@@ -28,9 +29,8 @@ use crate::{
     auth::{ActiveAuthenticators, Authenticators, Authorizer, Credentials, RequestPermit},
     environment::Environment,
     limits::PERMISSIONS_WAIT,
-    peers::latest_revision,
     pki::{InvalidIssuedToken, InvalidToken, TokenKeyError, TokenKeys, TokenWebhookError},
-    registry::world_cache::WorldCache,
+    registry::{Registry, latest_revision, world_cache::WorldCache},
     status::ApiError,
 };
 
@@ -59,7 +59,7 @@ enum RefusedToken {
     /// An external issuer made it, and it is not valid.
     #[error(transparent)]
     Issued(#[from] InvalidIssuedToken),
-    /// The token webhook identifies nobody.
+    /// The token webhook identifies no user.
     #[error(transparent)]
     Webhook(#[from] TokenWebhookError),
 }
@@ -326,10 +326,10 @@ impl AccountTokens {
         let recipients = self.recipients(Vec::new());
         let refused = |problem: RefusedToken| ApiError::unauthorized(format!("the bearer token is refused: {problem}"));
         let (proof, found) = self.identify(token, &recipients).await?.map_err(refused)?;
-        let tokens = self.clone();
+        let (tokens, token) = (self.clone(), token.to_owned());
         let is_valid = move || {
             let now = tokens.now();
-            tokens.is_configured(&proof) && tokens.world.read(|world| proof.user(world, &recipients, now).is_ok())
+            tokens.is_trusted(&proof, &token) && tokens.world.read(|world| proof.user(world, &recipients, now).is_ok())
         };
         let credentials = Credentials {
             expires_at: found.expires_at,
@@ -338,11 +338,12 @@ impl AccountTokens {
         Ok((found.user, credentials))
     }
 
-    /// Returns false for a user of an external issuer if the configuration has changed since. The token could be refused now.
-    fn is_configured(&self, proof: &Proof) -> bool {
+    /// Returns false if the key of a token was revoked since its check, or if the configuration of external issuers has changed.
+    fn is_trusted(&self, proof: &Proof, token: &str) -> bool {
         match proof {
+            Proof::Account(..) => self.keys.has_key_of(token),
             Proof::Issued(_, accepted_by) => Arc::ptr_eq(accepted_by, &self.authenticators.active()),
-            _ => true,
+            Proof::Bootstrap(_) | Proof::Reviewed(_) => true,
         }
     }
 
@@ -405,7 +406,7 @@ impl AccountTokens {
         }
     }
 
-    /// Returns the user with a token, and the proof. Asks the webhook only about tokens that nobody else knows.
+    /// Returns the user with a token, and the proof. Asks the webhook only about tokens that no other authenticator knows.
     async fn identify(
         &self,
         token: &str,
@@ -480,6 +481,21 @@ pub(crate) fn decode_token_request(
     let request = decoded.into_object().downcast_ref::<TokenRequest>().cloned();
     let request = request.ok_or_else(|| ApiError::internal("a request for a token is none"))?;
     Ok((request, warnings))
+}
+
+/// Asks webhooks and policies about a request for a token. Returns it as they changed it.
+///
+/// # Errors
+/// As [`Registry::review_order`].
+pub(crate) async fn review_token_request(
+    registry: &Registry,
+    permit: &RequestPermit,
+    request: TokenRequest,
+) -> Result<TokenRequest, ApiError> {
+    let kind = ("authentication.k8s.io", "v1", "TokenRequest");
+    registry
+        .review_order(permit, Operation::Create, kind, request, false)
+        .await
 }
 
 fn refused(error: IssueError) -> ApiError {

@@ -16,6 +16,7 @@ pub(crate) use members::local_status;
 
 use crate::{
     audit::AuditLog,
+    backups::BackupRecords,
     encryption::Recovery,
     environment::Environment,
     peers::StatusSource,
@@ -40,6 +41,8 @@ pub(crate) struct ClusterService {
     pub(crate) token_keys: Arc<TokenKeys>,
     /// Recovery key of backups.
     pub(crate) recovery: Arc<Recovery>,
+    /// Schedule of backups, and the servers' reports about them.
+    pub(crate) backups: Arc<BackupRecords>,
     /// Record of people's certificates.
     pub(crate) issued: Arc<IssuedCertificates>,
     /// Stored nodes.

@@ -18,7 +18,7 @@ use crate::{
     status::{ApiError, Reason},
 };
 
-/// Finds the pod's node and requests the log from it.
+/// Finds the pod's node and requests the log from it. The log ends with the permission.
 pub(crate) async fn logs(
     registry: &Registry,
     source: &dyn NodeAccess,
@@ -48,6 +48,7 @@ pub(crate) async fn logs(
         logs: Some(request),
     };
     let chunks = source.logs(&spec.node_name, fetch).await?;
+    let chunks = permit.end(registry.environment().now()).limit(chunks, Err);
     begun(chunks)
         .await
         .map_err(|error| match (error.reason(), no_run(pod, &container, previous)) {

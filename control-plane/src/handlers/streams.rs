@@ -155,7 +155,6 @@ impl std::fmt::Display for PodOnNode {
 /// Opens connections to the ports of one pod.
 #[derive(Clone)]
 pub(crate) struct PodPorts {
-    /// The pod.
     pub(crate) pod: PodOnNode,
     /// Reaches the pod's node.
     pub(crate) nodes: Arc<dyn NodeAccess>,

@@ -1,7 +1,10 @@
 //! Implements get, create, update, patch, apply and delete for both REST and gRPC.
 
 use bytes::Bytes;
-use trireme_logic::{admission::Operation, patch::PatchType};
+use trireme_logic::{
+    admission::{Operation, PodSecurityStandard},
+    patch::PatchType,
+};
 use trireme_proto::{
     api::{autoscaling::v1::Scale, meta::v1::PartialObjectMetadata},
     v1::Encoding,
@@ -55,7 +58,7 @@ pub(crate) struct WriteOptions {
 impl Written {
     /// Adds the kind's and the namespace's warnings to those about the request. There are none about subresources. Notes the
     /// outcome for the audit record.
-    fn with_warnings(
+    async fn with_warnings(
         registry: &Registry,
         permit: &RequestPermit,
         changed: Changed,
@@ -68,6 +71,10 @@ impl Written {
             warnings.extend(registry.pod_security_warning(&**object));
             if let Some((name, violation)) = registry.pod_security_annotation(&**object) {
                 permit.identity().note(|notes| notes.annotate(name, violation));
+            }
+            if let Some(standard) = before.and_then(|before| PodSecurityStandard::newly_enforced(&**object, &**before))
+            {
+                warnings.extend(registry.warnings_about_pods(&object.metadata().name, standard).await);
             }
             warnings.extend(object.warnings(before.map(|before| &**before)));
         }
@@ -184,22 +191,27 @@ pub(crate) async fn create(
     note_sent(permit, &sent.body, sent.encoding);
     let mut decoded = Decoded::decode(permit, sent.body, sent.encoding, options.validation)?;
     let warnings = decoded.take_warnings();
+    // The record of a refused object names it, too. The name is not validated yet.
+    let name = &decoded.object().metadata().name;
+    if (1..=limits::AUDIT_TEXT_MAX_BYTES).contains(&name.len()) {
+        permit.identity().note(|notes| notes.set_name(name));
+    }
     let stored = registry.create(permit, decoded, options.dry_run).await?;
     let changed = Changed {
         stored,
         before: None,
         gone: false,
     };
-    Written::with_warnings(registry, permit, changed, warnings)
+    Written::with_warnings(registry, permit, changed, warnings).await
 }
 
-/// Replaces an object or a subresource.
+/// Replaces an object or a subresource. Returns true if that created the object.
 pub(crate) async fn update(
     registry: &Registry,
     permit: &RequestPermit,
     sent: Sent,
     options: WriteOptions,
-) -> Result<Written, ApiError> {
+) -> Result<(Written, bool), ApiError> {
     let info = permit.request();
     require_stored(info)?;
     let _seat = registry.acquire_seat(permit, sent.body.len()).await?;
@@ -207,15 +219,16 @@ pub(crate) async fn update(
     if info.subresource() == Subresource::Scale {
         let scale = decode_scale(sent.body, sent.encoding)?;
         let changed = registry.update_scale(permit, ops, key, &scale, options.dry_run).await?;
-        return Ok(changed.into());
+        return Ok((changed.into(), false));
     }
     note_sent(permit, &sent.body, sent.encoding);
     let mut decoded = Decoded::decode(permit, sent.body, sent.encoding, options.validation)?;
     let warnings = decoded.take_warnings();
-    let changed = registry
-        .update_part(permit, decoded, info.subresource(), options.dry_run)
+    let (changed, created) = registry
+        .update_or_create(permit, decoded, info.subresource(), options.dry_run)
         .await?;
-    Written::with_warnings(registry, permit, changed, warnings)
+    let written = Written::with_warnings(registry, permit, changed, warnings).await?;
+    Ok((written, created))
 }
 
 /// Patches an object or a subresource.
@@ -245,7 +258,7 @@ pub(crate) async fn patch(
         dry_run,
     };
     let (changed, warnings) = registry.patch(permit, ops, part, key, &wanted).await?;
-    Written::with_warnings(registry, permit, changed, warnings)
+    Written::with_warnings(registry, permit, changed, warnings).await
 }
 
 /// Applies a configuration with server-side apply. Returns true if this created the object.
@@ -272,7 +285,7 @@ pub(crate) async fn apply(
         return Ok((registry.apply_scale(permit, ops, key, &wanted).await?.into(), false));
     }
     let applied = registry.apply(permit, ops, part, key, &wanted).await?;
-    let written = Written::with_warnings(registry, permit, applied.changed, applied.warnings)?;
+    let written = Written::with_warnings(registry, permit, applied.changed, applied.warnings).await?;
     Ok((written, applied.created))
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::{join_all, select_ok};
 use tokio::time::sleep;
 use trireme_logic::{
+    controller::{EventRecord, EventType, Write},
     controllers::api_service::{obstacle, tell},
     kinds::AggregatedApi,
 };
@@ -13,9 +14,12 @@ use trireme_logic::{
 use super::{LoopContext, writes::carry_out};
 use crate::limits::{AGGREGATED_CHECK_PERIOD, AGGREGATED_CHECKS, AGGREGATED_RETRY_PAUSE};
 
+/// Name in permits and events.
+const NAME: &str = "apiservice-available-controller";
+
 /// Runs while this server leads.
 pub(super) async fn run(context: Arc<LoopContext>) {
-    let permit = context.permit("apiservice-available-controller");
+    let permit = context.permit(NAME);
     let mut kinds = context.world.authorizer().served_kinds();
     loop {
         let present = kinds.borrow_and_update().clone();
@@ -23,13 +27,17 @@ pub(super) async fn run(context: Arc<LoopContext>) {
         let checks = join_all(apis.iter().map(|api| check(&context, api))).await;
         let is_well = checks.iter().all(Option::is_none);
         let now = context.now();
-        let writes: Vec<_> = context.world.read(|world| {
-            let told = apis.iter().zip(checks);
-            told.filter_map(|(api, failure)| tell(world, api, failure, now))
-                .collect()
-        });
+        let (mut writes, mut events) = (Vec::new(), Vec::new());
+        for (api, failure) in apis.iter().zip(checks) {
+            let write = context.world.read(|world| tell(world, api, failure.clone(), now));
+            if let (Some(Write::UpdateStatus(service)), Some((reason, message))) = (&write, failure) {
+                events.push(EventRecord::about(&**service, EventType::Warning, reason, message));
+            }
+            writes.extend(write);
+        }
+        context.record_events(NAME, events);
         if let Some(failure) = carry_out(&context.registry, &permit, writes).await.failure {
-            tracing::debug!(error = %failure.error, "the state of an API server cannot be told; trying again");
+            tracing::debug!(error = %failure.error, "cannot store the availability of an API server; trying again");
         }
         let pause = if is_well {
             AGGREGATED_CHECK_PERIOD

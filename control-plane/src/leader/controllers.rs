@@ -6,11 +6,11 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::{task::JoinSet, time::Instant};
-use tracing::Instrument;
 use trireme_logic::{
     account_tokens::{TokenClaims, stored::TOKEN},
     controller::{Context, Controller, Outcome, Refusal, TokenOrder, Write},
     controllers::node_lifecycle::NAME as NODE_LIFECYCLE,
+    controllers::recognition::unrecognized,
     object::ObjectKey,
     world::Change,
 };
@@ -18,11 +18,12 @@ use trireme_proto::api::meta::v1::Time;
 
 use super::{
     LoopContext, certificates,
+    metrics::QueueObserver,
     work_queue::{Completion, WorkItem, WorkQueue},
-    writes::carry_out,
+    writes::{carry_out, carry_out_all},
 };
 use crate::{
-    limits::{NODE_HEALTH_PERIOD, RECONCILES_CONCURRENT, REVIEWED_RECONCILES_MAX},
+    limits::{NODE_HEALTH_PERIOD, RECONCILES_CONCURRENT, RECONCILES_PER_TURN, REVIEWED_RECONCILES_MAX},
     trace::TimedSpan,
 };
 
@@ -34,10 +35,12 @@ pub(super) async fn run(context: Arc<LoopContext>) {
         return;
     }
     let controllers: Arc<[Box<dyn Controller>]> = context.controllers.controllers().into();
+    let observer = QueueObserver::new(&context.metrics, controllers.iter().map(|controller| controller.name()));
     Driver {
         context,
         controllers,
         queue: WorkQueue::default(),
+        observer,
         running: JoinSet::new(),
         reviewed: 0,
     }
@@ -49,6 +52,7 @@ struct Driver {
     context: Arc<LoopContext>,
     controllers: Arc<[Box<dyn Controller>]>,
     queue: WorkQueue,
+    observer: QueueObserver,
     running: JoinSet<Finished>,
     /// Running reconciles that wait for webhooks. They take no place of others: a webhook that does not answer would stop all
     /// controllers.
@@ -60,6 +64,7 @@ struct Finished {
     item: WorkItem,
     completion: Completion,
     was_reviewed: bool,
+    began: Instant,
 }
 
 impl Driver {
@@ -74,7 +79,11 @@ impl Driver {
         self.touch_everything();
         loop {
             self.queue.fire_timers(Instant::now());
-            self.start_due();
+            let has_more = self.start_due();
+            if has_more {
+                // Reconciles without writes never wait, and connections are served by the same threads.
+                tokio::task::yield_now().await;
+            }
             let next_timer = self
                 .queue
                 .next_timer()
@@ -82,7 +91,8 @@ impl Driver {
             tokio::select! {
                 biased;
                 Some(finished) = self.running.join_next() => match finished {
-                    Ok(Finished { item, completion, was_reviewed }) => {
+                    Ok(Finished { item, completion, was_reviewed, began }) => {
+                        self.observer.note_done(&item, completion, began.elapsed());
                         self.reviewed -= usize::from(was_reviewed);
                         self.queue.complete(item, completion, self.context.world.revision(), Instant::now());
                     }
@@ -109,6 +119,7 @@ impl Driver {
                     self.touch_everything();
                 }
                 () = tokio::time::sleep_until(next_timer) => {}
+                () = std::future::ready(()), if has_more => {}
             }
         }
     }
@@ -155,9 +166,16 @@ impl Driver {
         }
     }
 
-    fn start_due(&mut self) {
-        while self.queue.in_flight() - self.reviewed < RECONCILES_CONCURRENT {
-            let Some(item) = self.queue.take() else { return };
+    /// Reconciles due keys. Returns true if it has stopped only to let other tasks run.
+    fn start_due(&mut self) -> bool {
+        for _ in 0..RECONCILES_PER_TURN {
+            let began = Instant::now();
+            self.observer.note_due(&self.queue, began);
+            let has_room = self.queue.in_flight() - self.reviewed < RECONCILES_CONCURRENT;
+            let Some(item) = has_room.then(|| self.queue.take()).flatten() else {
+                return false;
+            };
+            self.observer.note_taken(&item, began);
             // Use one time for both, because the clock may be set in between.
             let now = self.context.now();
             let span = TimedSpan::reconcile(self.controllers[item.controller].name(), &item.key);
@@ -182,8 +200,9 @@ impl Driver {
             if outcome.writes.is_empty() && outcome.token_order.is_none() {
                 self.context
                     .record_events(self.controllers[item.controller].name(), outcome.events);
-                self.queue
-                    .complete(item, Completion::Written { revision: 0 }, 0, Instant::now());
+                let (completion, ended) = (Completion::Written { revision: 0 }, Instant::now());
+                self.observer.note_done(&item, completion, ended - began);
+                self.queue.complete(item, completion, 0, ended);
                 continue;
             }
             let was_reviewed = self.waits_for_webhooks(&outcome.writes);
@@ -193,19 +212,21 @@ impl Driver {
                 continue;
             }
             self.reviewed += usize::from(was_reviewed);
-            span.span().record("writes", outcome.writes.len());
+            span.set("writes", outcome.writes.len());
             let context = self.context.clone();
             let controllers = self.controllers.clone();
             self.running.spawn(async move {
                 let executed = execute(&context, &*controllers[item.controller], &item, outcome);
-                let completion = executed.instrument(span.span().clone()).await;
+                let completion = span.run(executed).await;
                 Finished {
                     item,
                     completion,
                     was_reviewed,
+                    began,
                 }
             });
         }
+        true
     }
 
     fn waits_for_webhooks(&self, writes: &[Write]) -> bool {
@@ -244,8 +265,20 @@ async fn execute(
         }
         outcome.writes.push(Write::Update(secret));
     }
-    let written = carry_out(&context.registry, &context.permit(controller.name()), outcome.writes).await;
+    if let Some(refusal) = context.world.read(|world| unrecognized(world, &outcome.writes)) {
+        let revision = tell_refusal(context, controller, item, &refusal).await;
+        return Completion::Refused { revision };
+    }
+    let permit = context.permit(controller.name());
+    let written = carry_out_all(&context.registry, &permit, outcome.writes, outcome.outlasts_refusals).await;
+    context.metrics.observe_controller_writes(&written.timed);
     match written.failure {
+        None if !written.skipped.is_empty() => {
+            context.record_events(controller.name(), outcome.events);
+            Completion::Refused {
+                revision: written.revision,
+            }
+        }
         None => {
             context.record_events(controller.name(), outcome.events);
             Completion::Written {
@@ -285,7 +318,21 @@ async fn tell_refusal(context: &LoopContext, controller: &dyn Controller, item: 
         .revision
 }
 
+/// Returns the time until `at`; zero if it has passed. Times beyond 584 years count as that far away.
 fn duration_until(now: Time, at: Time) -> Duration {
     let nanos = |time: Time| i128::from(time.seconds) * 1_000_000_000 + i128::from(time.nanos);
-    u64::try_from(nanos(at) - nanos(now)).map_or(Duration::ZERO, Duration::from_nanos)
+    Duration::from_nanos(u64::try_from((nanos(at) - nanos(now)).max(0)).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_distant_time_is_not_due() {
+        let until = |seconds| duration_until(Time { seconds: 100, nanos: 0 }, Time { seconds, nanos: 0 });
+        assert_eq!((until(99), until(102)), (Duration::ZERO, Duration::from_secs(2)));
+        assert_eq!(until(i64::MAX), Duration::from_nanos(u64::MAX));
+        assert!(Instant::now().checked_add(until(i64::MAX)).is_some());
+    }
 }

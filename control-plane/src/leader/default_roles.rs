@@ -11,7 +11,7 @@ use crate::limits::{DEFAULT_ROLES_RETRY, PERMISSIONS_WAIT};
 /// Namespace of the default roles that have one.
 const NAMESPACE: &str = "kube-system";
 
-/// Runs while this server leads. What administrators change later stays until the next leader starts.
+/// Runs while this server leads. Later changes by administrators stay until the next leader starts.
 pub(super) async fn run(context: Arc<LoopContext>) {
     let permit = context.permit("default-roles");
     loop {

@@ -7,11 +7,8 @@ use std::{collections::BTreeMap, mem, sync::Arc};
 
 use futures::future::join_all;
 use tokio::{sync::mpsc, time::Instant};
-use trireme_logic::controller::{EventRecord, EventType};
-use trireme_proto::api::{
-    core::v1::{Event, EventSource, ObjectReference},
-    meta::v1::{ObjectMeta, Time},
-};
+use trireme_logic::controller::EventRecord;
+use trireme_proto::api::{core::v1::Event, meta::v1::Time};
 use trireme_store::kv::Leadership;
 
 use crate::{
@@ -19,7 +16,7 @@ use crate::{
     auth::Permit,
     environment::Environment,
     limits::{LOOP_EVENTS_CONCURRENT, LOOP_EVENTS_QUEUED_MIN, RECENT_EVENTS_MAX},
-    registry::Registry,
+    registry::{Registry, new_event},
     status::ApiError,
 };
 
@@ -132,45 +129,6 @@ async fn store(registry: &Registry, permit: &Permit, event: Event) -> Result<Opt
         registry.create(permit, event, false).await?
     };
     Ok(stored.decode()?.downcast_ref::<Event>().cloned())
-}
-
-/// Returns an event that has not occurred yet.
-fn new_event(component: &str, record: &EventRecord, at: Time, unique: u64) -> Event {
-    // As in Kubernetes, events about cluster-scoped objects are in the default namespace.
-    let namespace = if record.key.namespace.is_empty() {
-        "default"
-    } else {
-        &record.key.namespace
-    };
-    Event {
-        metadata: Some(ObjectMeta {
-            name: format!("{}.{unique:016x}", record.key.name),
-            namespace: namespace.to_owned(),
-            ..ObjectMeta::default()
-        }),
-        involved_object: Some(ObjectReference {
-            api_version: record.api_version.clone(),
-            kind: record.kind.clone(),
-            namespace: record.key.namespace.clone(),
-            name: record.key.name.clone(),
-            uid: record.uid.clone(),
-            ..ObjectReference::default()
-        }),
-        reason: record.reason.clone(),
-        message: record.message.clone(),
-        source: Some(EventSource {
-            component: component.to_owned(),
-            ..EventSource::default()
-        }),
-        first_timestamp: Some(at),
-        r#type: match record.event_type {
-            EventType::Normal => "Normal",
-            EventType::Warning => "Warning",
-        }
-        .to_owned(),
-        reporting_component: component.to_owned(),
-        ..Event::default()
-    }
 }
 
 /// Token bucket with a capacity of one second's events.

@@ -3,6 +3,7 @@
 //! Stopping them is not needed for safety: each of their writes names the leader's term, and the store refuses it in
 //! another term (I5).
 
+mod aggregated_content;
 mod api_services;
 mod certificates;
 mod claims;
@@ -11,6 +12,7 @@ mod default_roles;
 mod establishing;
 mod events;
 mod listening;
+mod metrics;
 mod scheduler;
 mod served_metrics;
 mod well_known;
@@ -23,12 +25,21 @@ use tokio::{sync::watch, task::JoinSet, time::Instant};
 use trireme_logic::{
     controller::EventRecord,
     controllers::{node_lifecycle::sign_of_life, selection::ControllerSelection},
+    facts::pods,
     object::ObjectKey,
     world::{Change, ReportedUsage, ServedMetrics, World},
 };
-use trireme_proto::api::{autoscaling::v2::HorizontalPodAutoscaler, core::v1::Node, meta::v1::Time};
+use trireme_proto::{
+    api::{
+        autoscaling::v2::HorizontalPodAutoscaler,
+        core::v1::{Node, Pod},
+        meta::v1::Time,
+    },
+    v1::Heartbeat,
+};
 use trireme_store::kv::Leadership;
 
+pub(crate) use self::metrics::LeaderMetrics;
 use self::{events::EventRecorder, listening::Listening};
 use crate::{
     aggregation::AggregatedServers,
@@ -44,8 +55,6 @@ use crate::{
 /// Settings of the loops.
 #[derive(Debug, Clone)]
 pub struct LeaderSettings {
-    /// Controllers to run.
-    pub controllers: ControllerSelection,
     /// Maximum number of events per second.
     pub events_per_second: u32,
 }
@@ -53,7 +62,6 @@ pub struct LeaderSettings {
 impl Default for LeaderSettings {
     fn default() -> Self {
         Self {
-            controllers: ControllerSelection::default(),
             events_per_second: LOOP_EVENTS_PER_SECOND,
         }
     }
@@ -80,6 +88,7 @@ pub(crate) struct LoopContext {
     authorities: Arc<Authorities>,
     token_keys: Arc<TokenKeys>,
     listening: Listening,
+    metrics: Arc<LeaderMetrics>,
     events: EventRecorder,
 }
 
@@ -89,10 +98,10 @@ impl LoopContext {
     pub(crate) fn begin(
         registry: Arc<Registry>,
         world: Arc<WorldCache>,
-        (heartbeats, usage): (Arc<Heartbeats>, Arc<UsageReports>),
+        (heartbeats, usage, metrics): (Arc<Heartbeats>, Arc<UsageReports>, Arc<LeaderMetrics>),
         (peers, aggregated): (Arc<ServerPeers>, Arc<AggregatedServers>),
         leadership: Leadership,
-        settings: LeaderSettings,
+        (settings, controllers): (&LeaderSettings, ControllerSelection),
         (authorities, token_keys): (Arc<Authorities>, Arc<TokenKeys>),
     ) -> Arc<Self> {
         world.update(|world| {
@@ -111,11 +120,12 @@ impl LoopContext {
             peers,
             environment,
             leadership,
-            controllers: settings.controllers,
+            controllers,
             aggregated,
             authorities,
             token_keys,
             listening: Listening::begin(Instant::now()),
+            metrics,
             events,
         })
     }
@@ -152,29 +162,22 @@ impl LoopContext {
         let now = Instant::now();
         let begins_again = self.listening.look(now);
         let since = self.listening.since();
-        let heard = self.heartbeats.since(since, now);
         let mut news = Vec::new();
         self.world.update(|world| {
             if begins_again {
                 tracing::warn!("this server was suspended; waiting for heartbeats before judging nodes");
                 world.node_health.start();
             }
-            // A deleted node still matters while pods are bound to it: their deletion depends on whether its agent is
-            // alive.
-            let exists = |world: &World, node: &str| {
-                world.get::<Node>(&ObjectKey::new("", node)).is_some() || world.pods_on_node(node).next().is_some()
-            };
-            for (node, record) in heard {
+            self.heartbeats.read_new(since, now, |node, record| {
                 let at_ms = millis(record.received_at.saturating_duration_since(since));
-                let heartbeat = record.heartbeat;
-                if exists(world, &node)
-                    && world
-                        .node_health
-                        .heard(&node, at_ms, heartbeat.ready, &heartbeat.message)
-                {
-                    news.push(node);
+                let Heartbeat { ready, message } = &record.heartbeat;
+                // The first heartbeat can come before the world shows its node.
+                let is_known = matters(world, node);
+                if is_known && world.node_health.heard(node, at_ms, *ready, message) {
+                    news.push(node.to_owned());
                 }
-            }
+                is_known
+            });
             world.node_health.set_time(millis(now.saturating_duration_since(since)));
             // Only autoscalers read it.
             world.reported_usage = if world.count::<HorizontalPodAutoscaler>() > 0 {
@@ -182,50 +185,66 @@ impl LoopContext {
             } else {
                 ReportedUsage::default()
             };
-            let nodes = world.node_health.nodes();
-            let deleted: Vec<String> = nodes.filter(|node| !exists(world, node)).map(str::to_owned).collect();
-            for node in deleted {
-                world.node_health.forget(&node);
-            }
         });
         news
     }
 
-    /// Records a sign of life of a node that sends no heartbeats, if `change` is one.
+    /// Records a sign of life of a node that sends no heartbeats, if `change` is one. Forgets a node that no longer matters.
     pub(crate) fn observe_change(&self, change: &Change) {
-        if let Some((node, kind)) = sign_of_life(change) {
+        // A Lease can have the name of a node that does not exist.
+        let sign = sign_of_life(change).filter(|(node, _)| self.world.read(|world| matters(world, node)));
+        if let Some((node, kind)) = sign {
             let at_ms = millis(self.listening.since().elapsed());
             self.world.update(|world| world.node_health.noticed(node, at_ms, kind));
         }
+        let left = match (change.of::<Node>(), change.of::<Pod>()) {
+            (Some((_, None)), _) => change.key.name.as_str(),
+            (_, Some((Some(pod), None))) => pods::spec(pod).node_name.as_str(),
+            _ => return,
+        };
+        if !self.world.read(|world| matters(world, left)) {
+            self.world.update(|world| world.node_health.forget(left));
+        }
     }
+}
+
+/// Returns true for a node that exists. A deleted node still matters while pods are bound to it: their deletion depends on
+/// whether its agent is alive.
+fn matters(world: &World, node: &str) -> bool {
+    world.get::<Node>(&ObjectKey::new("", node)).is_some() || world.pods_on_node(node).next().is_some()
 }
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Runs the loops while this server leads. Returns when the store stops.
+/// Runs the loops while this server leads. They wait until the selection of `controllers` is known, and start again when it
+/// changes. Returns when the store stops.
 pub(crate) async fn run(
     mut leadership: watch::Receiver<Option<Leadership>>,
-    start: impl Fn(Leadership) -> Arc<LoopContext>,
+    mut controllers: watch::Receiver<Option<ControllerSelection>>,
+    start: impl Fn(Leadership, ControllerSelection) -> Arc<LoopContext>,
 ) {
     loop {
         let present = *leadership.borrow_and_update();
+        let selection = controllers.borrow_and_update().clone();
         let mut loops = JoinSet::new();
-        if let Some(present) = present {
+        if let (Some(present), Some(selection)) = (present, selection) {
             tracing::info!(term = present.term, "became leader; starting scheduler and controllers");
-            let context = start(present);
+            let context = start(present, selection);
             loops.spawn(controllers::run(context.clone()));
             loops.spawn(well_known::run(context.clone()));
             loops.spawn(default_roles::run(context.clone()));
             loops.spawn(establishing::run(context.clone()));
             loops.spawn(claims::run(context.clone()));
             loops.spawn(api_services::run(context.clone()));
+            loops.spawn(aggregated_content::run(context.clone()));
             loops.spawn(served_metrics::run(context.clone()));
             loops.spawn(scheduler::run(context));
         }
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },
+            changed = controllers.changed() => if changed.is_err() { return },
             Some(ended) = loops.join_next() => {
                 if let Err(error) = ended && error.is_panic() {
                     // The next leader would panic at the same decision, so end the process with an error.

@@ -12,7 +12,12 @@ use trireme_logic::{
     scheduler::{Options, Scheduler},
 };
 
-use super::{LoopContext, millis, writes::carry_out};
+use super::{
+    LoopContext,
+    metrics::{PassSummary, SchedulingObserver},
+    millis,
+    writes::carry_out_all,
+};
 use crate::{limits::SCHEDULING_PASS_PODS, trace::TimedSpan};
 
 /// Pause after a pass of which a write failed.
@@ -24,14 +29,20 @@ pub(super) async fn run(context: Arc<LoopContext>) {
     // The scheduler reads the world in its first pass, and must learn of every change after that.
     let mut changes = context.world.subscribe();
     let mut scheduler = Scheduler::default();
+    let mut observer = SchedulingObserver::new(&context.metrics, start);
     loop {
         while let Ok(change) = changes.try_recv() {
             scheduler.observe(&change);
+            observer.observe(&change);
         }
+        observer.set_queue_lengths(scheduler.queue_lengths());
         let now_ms = millis(start.elapsed());
         match scheduler.next_pass_ms() {
             Some(due_ms) if due_ms <= now_ms => {
-                if run_pass(&context, &mut scheduler, now_ms).await.is_none() {
+                if run_pass(&context, &mut scheduler, &mut observer, now_ms)
+                    .await
+                    .is_none()
+                {
                     return;
                 }
             }
@@ -44,7 +55,10 @@ pub(super) async fn run(context: Arc<LoopContext>) {
                 };
                 tokio::select! {
                     change = changes.recv() => match change {
-                        Some(change) => scheduler.observe(&change),
+                        Some(change) => {
+                            scheduler.observe(&change);
+                            observer.observe(&change);
+                        }
                         None => return,
                     },
                     () = due => {}
@@ -55,12 +69,19 @@ pub(super) async fn run(context: Arc<LoopContext>) {
 }
 
 /// Runs one pass and waits until the world shows its writes. Returns `None` if this server stops.
-async fn run_pass(context: &LoopContext, scheduler: &mut Scheduler, now_ms: u64) -> Option<()> {
+async fn run_pass(
+    context: &LoopContext,
+    scheduler: &mut Scheduler,
+    observer: &mut SchedulingObserver<'_>,
+    now_ms: u64,
+) -> Option<()> {
+    let began = Instant::now();
     let span = TimedSpan::scheduling_pass();
-    let outcome = span.span().in_scope(|| decide(context, scheduler, now_ms));
+    let (mut outcome, summary) = span.span().in_scope(|| decide(context, scheduler, observer, now_ms));
     span.note_decision();
-    span.span().record("writes", outcome.writes.len());
+    span.set("writes", outcome.writes.len());
     if outcome.writes.is_empty() {
+        observer.end_pass(summary, began.elapsed(), false);
         context.record_events(SCHEDULER_NAME, outcome.events);
         // A pass can end at its limit without a decision. Other tasks run before the next one.
         tokio::task::yield_now().await;
@@ -68,27 +89,45 @@ async fn run_pass(context: &LoopContext, scheduler: &mut Scheduler, now_ms: u64)
     }
     let permit = context.permit(SCHEDULER_NAME);
     // A pass can have thousands of writes, so their own fields are not part of its span.
-    let written = carry_out(&context.registry, &permit, outcome.writes).await;
-    span.span().record("revision", written.revision);
+    let written = carry_out_all(&context.registry, &permit, outcome.writes, outcome.outlasts_refusals).await;
+    span.set("revision", written.revision);
     drop(span);
+    observer.end_pass(summary, began.elapsed(), written.failure.is_some());
+    context.metrics.observe_scheduler_writes(&written.timed);
+    if written.failure.is_some() {
+        scheduler.retry();
+    }
+    if !written.skipped.is_empty() {
+        let events = &mut outcome.events;
+        context
+            .world
+            .read(|world| scheduler.set_aside(world, &written.skipped, now_ms, events));
+    }
     match written.failure {
         None => context.record_events(SCHEDULER_NAME, outcome.events),
         Some(failure) => {
             tracing::debug!(error = %failure.error, "a write of the scheduler failed; the next pass retries");
-            scheduler.retry();
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
     context.world.wait_for(written.revision).await.ok()
 }
 
-fn decide(context: &LoopContext, scheduler: &mut Scheduler, now_ms: u64) -> Outcome {
+fn decide(
+    context: &LoopContext,
+    scheduler: &mut Scheduler,
+    observer: &mut SchedulingObserver<'_>,
+    now_ms: u64,
+) -> (Outcome, PassSummary) {
     let options = Options {
         limit: SCHEDULING_PASS_PODS,
         seed: context.seed(),
         now: context.now(),
     };
-    context
-        .world
-        .read(|world| scheduler.pass(world, &options, now_ms).outcome(world, &options))
+    context.world.read(|world| {
+        let began = Instant::now();
+        let decisions = scheduler.pass(world, &options, now_ms);
+        let summary = observer.summarize(world, &decisions, began.elapsed());
+        (decisions.outcome(world, &options), summary)
+    })
 }

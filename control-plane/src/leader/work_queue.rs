@@ -18,7 +18,6 @@ use crate::limits::{RECONCILE_RETRY_INITIAL_MS, RECONCILE_RETRY_MAX_MS};
 pub(super) struct WorkItem {
     /// Index in the list of controllers.
     pub(super) controller: usize,
-    /// The key.
     pub(super) key: ObjectKey,
 }
 
@@ -92,6 +91,11 @@ impl WorkQueue {
         if self.is_due.insert(item.clone()) {
             self.due.push_back(item);
         }
+    }
+
+    /// Returns the due keys in their order, without the first `count`.
+    pub(super) fn due_after(&self, count: usize) -> impl Iterator<Item = &WorkItem> {
+        self.due.range(count.min(self.due.len())..)
     }
 
     /// Takes the next key. It is in flight until [`WorkQueue::complete`].

@@ -1,8 +1,9 @@
 //! Executes the writes that controllers and the scheduler decided, fenced by the leader's term (I5).
 
 use futures::{StreamExt, stream};
+use tokio::time::Instant;
 use trireme_logic::{
-    controller::{Refusal, Write, batches},
+    controller::{Action, Refusal, Write, batches},
     kind::KindInfo,
     kinds,
     object::KindOps,
@@ -12,6 +13,7 @@ use trireme_proto::api::{
     meta::v1::ObjectMeta,
 };
 
+use super::metrics::TimedWrite;
 use crate::{
     admission::Decoded,
     auth::{Permit, Subresource},
@@ -25,14 +27,17 @@ use crate::{
 pub(super) struct Written {
     /// The highest revision written; 0 if nothing changed.
     pub(super) revision: i64,
-    /// The first failure. Later writes were not executed.
+    /// The failure that ended the list. Later writes were not executed.
     pub(super) failure: Option<Failure>,
+    /// Refused writes that did not end the list.
+    pub(super) skipped: Vec<Refusal>,
+    /// All writes that were tried, for the metrics.
+    pub(super) timed: Vec<TimedWrite>,
 }
 
 /// A write that failed.
 #[derive(Debug)]
 pub(super) struct Failure {
-    /// The error.
     pub(super) error: ApiError,
     /// The refused write, if the same write would be refused again.
     pub(super) refusal: Option<Refusal>,
@@ -41,18 +46,34 @@ pub(super) struct Failure {
 /// Executes `writes` in [`batches`]. The writes of a batch run concurrently and share fsyncs. The first batch with a
 /// failure ends the rest.
 pub(super) async fn carry_out(registry: &Registry, permit: &Permit, writes: Vec<Write>) -> Written {
+    carry_out_all(registry, permit, writes, false).await
+}
+
+/// Does the same. With `outlasts_refusals`, a write that is refused for its content does not end the rest.
+pub(super) async fn carry_out_all(
+    registry: &Registry,
+    permit: &Permit,
+    writes: Vec<Write>,
+    outlasts_refusals: bool,
+) -> Written {
     let mut written = Written {
         revision: 0,
         failure: None,
+        skipped: Vec::new(),
+        timed: Vec::new(),
     };
     for batch in batches(writes) {
         let results = stream::iter(batch.into_iter().map(|write| carry_out_one(registry, permit, write)))
             .buffered(LOOP_WRITES_CONCURRENT)
             .collect::<Vec<_>>()
             .await;
-        for result in results {
+        for (result, timed) in results {
+            written.timed.push(timed);
             match result {
                 Ok(revision) => written.revision = written.revision.max(revision),
+                Err(Failure {
+                    refusal: Some(refusal), ..
+                }) if outlasts_refusals => written.skipped.push(refusal),
                 Err(failure) => written.failure = written.failure.or(Some(failure)),
             }
         }
@@ -63,18 +84,27 @@ pub(super) async fn carry_out(registry: &Registry, permit: &Permit, writes: Vec<
     written
 }
 
-async fn carry_out_one(registry: &Registry, permit: &Permit, write: Write) -> Result<i64, Failure> {
-    let (action, info, name) = write.target();
-    let name = name.to_owned();
-    write_one(registry, permit, write).await.map_err(|error| {
-        let refusal = is_refused(&error).then(|| Refusal {
-            action,
-            info,
-            name,
-            message: error.message().to_owned(),
-        });
+async fn carry_out_one(registry: &Registry, permit: &Permit, write: Write) -> (Result<i64, Failure>, TimedWrite) {
+    let (target, began) = (write.target(), Instant::now());
+    let (method, success) = match (&write, target.0) {
+        (Write::Bind { .. }, _) | (_, Action::Create) => ("POST", 201),
+        (_, Action::Update) => ("PUT", 200),
+        (_, Action::Delete) => ("DELETE", 200),
+    };
+    let result = write_one(registry, permit, write).await;
+    let timed = TimedWrite {
+        method,
+        code: result
+            .as_ref()
+            .err()
+            .map_or(success, |error| error.reason().http_code()),
+        duration: began.elapsed(),
+    };
+    let result = result.map_err(|error| {
+        let refusal = is_refused(&error).then(|| Refusal::new(target, error.message().to_owned()));
         Failure { error, refusal }
-    })
+    });
+    (result, timed)
 }
 
 /// Returns true if the write itself is invalid, so that repeating it is useless.

@@ -5,11 +5,17 @@
 
 use std::sync::{Arc, Weak};
 
-use trireme_logic::{kind::metadata_of, object::ObjectKey, rbac::Access, world::World};
-use trireme_proto::{api::core::v1::Pod, v1::AssignedKind};
+use trireme_logic::{kind::metadata_of, node_registration::belongs_to, object::ObjectKey, rbac::Access, world::World};
+use trireme_proto::{
+    api::core::v1::{Node, Pod},
+    v1::AssignedKind,
+};
 
 use super::assignments::AssignmentSet;
-use crate::{auth::NodeObjects, registry::world_cache::WorldCache};
+use crate::{
+    auth::{NodeName, NodeObjects},
+    registry::world_cache::WorldCache,
+};
 
 /// Objects of every node in a world.
 #[derive(Debug)]
@@ -27,6 +33,15 @@ impl NodeObjects for WorldNodeObjects {
     fn may(&self, node: &str, access: Access<'_>) -> bool {
         let world = self.0.upgrade();
         world.is_some_and(|world| world.read(|world| may(world, node, access)))
+    }
+
+    fn name_of(&self, node: &str, installation: Option<&str>) -> NodeName {
+        let name_in = |world: &World| match world.get::<Node>(&ObjectKey::new("", node)) {
+            Some(node) if belongs_to(node, installation) => NodeName::Own,
+            Some(_) => NodeName::Taken,
+            None => NodeName::Free,
+        };
+        self.0.upgrade().map_or(NodeName::Free, |world| world.read(name_in))
     }
 }
 

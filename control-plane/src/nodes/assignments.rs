@@ -4,13 +4,13 @@
 //! The full set is computed from the world each time and compared with what was sent. A missed change is therefore
 //! corrected by the next comparison.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use trireme_logic::{
-    facts::{device_claims, storage},
+    facts::{
+        configuration::{ConfigurationKind, references_of},
+        device_claims, storage,
+    },
     kind::{Kind, metadata_of},
     object::{Object, ObjectKey},
     world::{World, attached_volume},
@@ -19,8 +19,8 @@ use trireme_proto::{
     api::{
         certificates::v1beta1::ClusterTrustBundle,
         core::v1::{
-            ClusterTrustBundleProjection, ConfigMap, Container, CsiPersistentVolumeSource, EphemeralContainer, Node,
-            PersistentVolume, PersistentVolumeClaim, Pod, Secret,
+            ClusterTrustBundleProjection, ConfigMap, CsiPersistentVolumeSource, Node, PersistentVolume,
+            PersistentVolumeClaim, Pod, Secret,
         },
         node::v1::RuntimeClass,
         resource::v1::ResourceClaim,
@@ -98,13 +98,6 @@ impl Messages {
     }
 }
 
-/// Names of the secrets and configuration that a pod uses.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct References {
-    config_maps: BTreeSet<String>,
-    secrets: BTreeSet<String>,
-}
-
 impl AssignmentSet {
     /// Returns an empty set at the world's revision.
     pub(crate) fn empty(world: &World) -> Self {
@@ -123,23 +116,11 @@ impl AssignmentSet {
             let Some(object) = world.get_object(&Pod::INFO, &key) else {
                 continue;
             };
-            for (kind, name) in references_of(pod).named() {
+            for (kind, name) in references_of(pod) {
                 let key = ObjectKey::new(&key.namespace, name);
-                let found = match kind {
-                    AssignedKind::ConfigMap => world.get_object(&ConfigMap::INFO, &key),
-                    AssignedKind::Secret => world.get_object(&Secret::INFO, &key),
-                    AssignedKind::Pod
-                    | AssignedKind::PersistentVolume
-                    | AssignedKind::RemovedVolume
-                    | AssignedKind::RuntimeClass
-                    | AssignedKind::PersistentVolumeClaim
-                    | AssignedKind::CsiDriver
-                    | AssignedKind::VolumeAttachment
-                    | AssignedKind::ResourceClaim
-                    | AssignedKind::ClusterTrustBundle => None,
-                };
-                if let Some(found) = found {
-                    set.objects.insert((kind, key), found.clone());
+                match kind {
+                    ConfigurationKind::ConfigMap => set.add::<ConfigMap>(world, AssignedKind::ConfigMap, key),
+                    ConfigurationKind::Secret => set.add::<Secret>(world, AssignedKind::Secret, key),
                 }
             }
             for volume in world.volumes_of_pod(pod) {
@@ -270,14 +251,6 @@ impl AssignmentSet {
     }
 }
 
-impl References {
-    fn named(self) -> impl Iterator<Item = (AssignedKind, String)> {
-        let config_maps = self.config_maps.into_iter().map(|name| (AssignedKind::ConfigMap, name));
-        let secrets = self.secrets.into_iter().map(|name| (AssignedKind::Secret, name));
-        config_maps.chain(secrets).filter(|(_, name)| !name.is_empty())
-    }
-}
-
 /// Returns what the pod's volumes select of trust bundles.
 fn trust_sources(pod: &Pod) -> impl Iterator<Item = &ClusterTrustBundleProjection> {
     let volumes = pod.spec.iter().flat_map(|spec| &spec.volumes);
@@ -290,91 +263,6 @@ fn trust_sources(pod: &Pod) -> impl Iterator<Item = &ClusterTrustBundleProjectio
 fn version(object: &dyn Object) -> (&str, &str) {
     let meta = object.metadata();
     (&meta.uid, &meta.resource_version)
-}
-
-fn references_of(pod: &Pod) -> References {
-    let mut references = References::default();
-    let Some(spec) = &pod.spec else { return references };
-    references
-        .secrets
-        .extend(spec.image_pull_secrets.iter().map(|reference| reference.name.clone()));
-    for volume in spec.volumes.iter().filter_map(|volume| volume.volume_source.as_ref()) {
-        references
-            .secrets
-            .extend(volume.secret.iter().map(|secret| secret.secret_name.clone()));
-        let of_driver = volume.csi.iter().filter_map(|csi| csi.node_publish_secret_ref.as_ref());
-        references
-            .secrets
-            .extend(of_driver.map(|reference| reference.name.clone()));
-        let names = volume
-            .config_map
-            .iter()
-            .filter_map(|map| map.local_object_reference.as_ref());
-        references
-            .config_maps
-            .extend(names.map(|reference| reference.name.clone()));
-        for source in volume.projected.iter().flat_map(|projected| &projected.sources) {
-            let names = source
-                .secret
-                .iter()
-                .filter_map(|secret| secret.local_object_reference.as_ref());
-            references.secrets.extend(names.map(|reference| reference.name.clone()));
-            let names = source
-                .config_map
-                .iter()
-                .filter_map(|map| map.local_object_reference.as_ref());
-            references
-                .config_maps
-                .extend(names.map(|reference| reference.name.clone()));
-        }
-    }
-    for container in spec.init_containers.iter().chain(&spec.containers) {
-        references.add_container(container);
-    }
-    for container in &spec.ephemeral_containers {
-        references.add_ephemeral_container(container);
-    }
-    references
-}
-
-impl References {
-    fn add_container(&mut self, container: &Container) {
-        for source in container.env.iter().filter_map(|variable| variable.value_from.as_ref()) {
-            let names = source
-                .config_map_key_ref
-                .iter()
-                .filter_map(|key| key.local_object_reference.as_ref());
-            self.config_maps.extend(names.map(|reference| reference.name.clone()));
-            let names = source
-                .secret_key_ref
-                .iter()
-                .filter_map(|key| key.local_object_reference.as_ref());
-            self.secrets.extend(names.map(|reference| reference.name.clone()));
-        }
-        for source in &container.env_from {
-            let names = source
-                .config_map_ref
-                .iter()
-                .filter_map(|map| map.local_object_reference.as_ref());
-            self.config_maps.extend(names.map(|reference| reference.name.clone()));
-            let names = source
-                .secret_ref
-                .iter()
-                .filter_map(|secret| secret.local_object_reference.as_ref());
-            self.secrets.extend(names.map(|reference| reference.name.clone()));
-        }
-    }
-
-    fn add_ephemeral_container(&mut self, container: &EphemeralContainer) {
-        let Some(common) = &container.ephemeral_container_common else {
-            return;
-        };
-        self.add_container(&Container {
-            env: common.env.clone(),
-            env_from: common.env_from.clone(),
-            ..Container::default()
-        });
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Latest heartbeat of each node, in memory.
 //!
 //! The server that a node is connected to receives its heartbeats and forwards them to the leader in batches. They are
-//! never written to the store. The node lifecycle controller reads [`Heartbeats::since`] and writes a node's state when
+//! never written to the store. The node lifecycle controller reads [`Heartbeats::read_new`] and writes a node's state when
 //! it changes.
 
 use std::{
@@ -36,6 +36,18 @@ pub(crate) struct Record {
     pub(crate) received_at: Instant,
     /// Content.
     pub(crate) heartbeat: Heartbeat,
+    /// True if the leader has used it.
+    is_read: bool,
+}
+
+impl Record {
+    fn new(heartbeat: Heartbeat, received_at: Instant) -> Self {
+        Self {
+            received_at,
+            heartbeat,
+            is_read: false,
+        }
+    }
 }
 
 impl State {
@@ -49,10 +61,7 @@ impl State {
 impl Heartbeats {
     /// Records a heartbeat from a local session.
     pub(crate) fn record(&self, node: &str, heartbeat: Heartbeat, now: Instant) {
-        let record = Record {
-            received_at: now,
-            heartbeat,
-        };
+        let record = Record::new(heartbeat, now);
         let mut state = self.lock();
         state.latest.insert(node.to_owned(), record.clone());
         state.to_forward.insert(node.to_owned(), record);
@@ -70,7 +79,7 @@ impl Heartbeats {
             let known = state.latest.get(&item.node);
             if known.is_none_or(|known| known.received_at < received_at) {
                 let heartbeat = item.heartbeat.unwrap_or_default();
-                state.latest.insert(item.node, Record { received_at, heartbeat });
+                state.latest.insert(item.node, Record::new(heartbeat, received_at));
             }
         }
     }
@@ -106,18 +115,22 @@ impl Heartbeats {
             state
                 .to_forward
                 .entry(item.node)
-                .or_insert(Record { received_at, heartbeat });
+                .or_insert(Record::new(heartbeat, received_at));
         }
     }
 
-    /// Returns the latest heartbeat of each node since `start`, and within [`HEARTBEAT_KEPT`].
+    /// Gives `read` the latest heartbeat of each node since `start`, and within [`HEARTBEAT_KEPT`]. One for which it returns
+    /// true is not given again.
     ///
     /// A new leader must not use older ones: others went to the previous leader, so its set is incomplete.
-    pub(crate) fn since(&self, start: Instant, now: Instant) -> BTreeMap<String, Record> {
+    pub(crate) fn read_new(&self, start: Instant, now: Instant, mut read: impl FnMut(&str, &Record) -> bool) {
         let mut state = self.lock();
         state.drop_old(now);
-        let recent = state.latest.iter().filter(|(_, record)| record.received_at >= start);
-        recent.map(|(node, record)| (node.clone(), record.clone())).collect()
+        for (node, record) in &mut state.latest {
+            if !record.is_read && record.received_at >= start {
+                record.is_read = read(node, record);
+            }
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -140,6 +153,28 @@ mod tests {
         }
     }
 
+    fn unread(heartbeats: &Heartbeats, start: Instant, now: Instant) -> BTreeMap<String, Record> {
+        let mut all = BTreeMap::new();
+        heartbeats.read_new(start, now, |node, record| {
+            all.insert(node.to_owned(), record.clone());
+            false
+        });
+        all
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_heartbeat_is_offered_until_it_is_used() {
+        let heartbeats = Heartbeats::default();
+        let start = Instant::now();
+        heartbeats.merge(vec![beat("known", 0), beat("joining", 0)], start);
+        heartbeats.read_new(start, start, |node, _| node == "known");
+        let left: Vec<String> = unread(&heartbeats, start, start).into_keys().collect();
+        assert_eq!(left, ["joining"]);
+        tokio::time::advance(Duration::from_secs(5)).await;
+        heartbeats.merge(vec![beat("known", 0)], Instant::now());
+        assert_eq!(unread(&heartbeats, start, Instant::now()).len(), 2);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn an_older_heartbeat_never_replaces_a_newer_one() {
         let heartbeats = Heartbeats::default();
@@ -149,7 +184,7 @@ mod tests {
         heartbeats.merge(vec![beat("a", 5_000)], now);
         let start = now - Duration::from_secs(60);
         assert_eq!(
-            heartbeats.since(start, now)["a"].received_at,
+            unread(&heartbeats, start, now)["a"].received_at,
             now - Duration::from_millis(100)
         );
     }
@@ -164,7 +199,7 @@ mod tests {
         let now = Instant::now();
         // One of them was long on its way.
         heartbeats.merge(vec![beat("late", 3_001), beat("alive", 2_999)], now);
-        let heard: Vec<String> = heartbeats.since(start, now).into_keys().collect();
+        let heard: Vec<String> = unread(&heartbeats, start, now).into_keys().collect();
         assert_eq!(heard, ["alive"]);
     }
 
@@ -175,9 +210,9 @@ mod tests {
         heartbeats.merge(vec![beat("gone", 0)], start);
         tokio::time::advance(HEARTBEAT_KEPT / 2).await;
         heartbeats.merge(vec![beat("there", 0)], Instant::now());
-        assert_eq!(heartbeats.since(start, Instant::now()).len(), 2);
+        assert_eq!(unread(&heartbeats, start, Instant::now()).len(), 2);
         tokio::time::advance(HEARTBEAT_KEPT / 2).await;
-        let kept: Vec<String> = heartbeats.since(start, Instant::now()).into_keys().collect();
+        let kept: Vec<String> = unread(&heartbeats, start, Instant::now()).into_keys().collect();
         assert_eq!(kept, ["there"]);
     }
 

@@ -25,8 +25,9 @@ impl LeaderContact {
     }
 
     pub(crate) fn set_lost(&self, now_lost: bool) {
-        let was_lost = self.is_lost.send_replace(now_lost);
-        if was_lost != now_lost {
+        // Each notification wakes the streams of all nodes.
+        let replace = |is_lost: &mut bool| std::mem::replace(is_lost, now_lost) != now_lost;
+        if self.is_lost.send_if_modified(replace) {
             tracing::info!(lost = now_lost, "forwarding of heartbeats to the leader changed state");
         }
     }
@@ -63,6 +64,9 @@ mod tests {
     #[tokio::test]
     async fn streams_learn_of_a_loss() {
         let contact = LeaderContact::default();
+        let stream = contact.is_lost.subscribe();
+        contact.set_lost(false);
+        assert!(!stream.has_changed().unwrap(), "nothing is new");
         contact.set_lost(true);
         contact.lost().await;
     }

@@ -5,15 +5,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use tokio::time::Instant;
 use trireme_logic::{
-    kind::{Kind, KindInfo},
-    kinds,
+    kind::KindInfo,
     object::{Object, ObjectKey},
     world::ReportedUsage,
 };
-use trireme_proto::{
-    api::{core::v1::Pod, metrics::v1beta1::NodeMetrics},
-    v1::ReadUsageRequest,
-};
+use trireme_proto::{api::core::v1::Pod, v1::ReadUsageRequest};
 
 use super::usage::UsageReports;
 use crate::{peers::ServerPeers, registry::world_cache::WorldCache, status::ApiError};
@@ -41,7 +37,7 @@ pub(crate) struct ResourceMetricsReader {
 impl ResourceMetricsReader {
     /// Returns what is needed for the objects.
     fn request(&self, info: &KindInfo, key: &ObjectKey) -> ReadUsageRequest {
-        let is_of_nodes = kinds::is_same(info, &NodeMetrics::INFO);
+        let is_of_nodes = !info.namespaced;
         let node = if is_of_nodes || key.name.is_empty() {
             key.name.clone()
         } else {

@@ -15,9 +15,11 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
-use trireme_proto::v1::{FetchLogs, SessionResponse, StreamFrame, StreamRequest, session_response};
+use trireme_proto::v1::{
+    FetchLogs, ProgramOrder, ProgramStatus, SessionResponse, StreamFrame, StreamRequest, session_response,
+};
 
-use crate::limits::{LOG_FRAMES_IN_FLIGHT, STREAM_FRAMES_IN_FLIGHT};
+use crate::limits::{LOG_FRAMES_IN_FLIGHT, PROGRAM_FAILURE_MAX_BYTES, PROGRAM_NAME_MAX_BYTES, STREAM_FRAMES_IN_FLIGHT};
 
 /// A chunk of a log, or the reason why the log cannot be read.
 pub(crate) type LogFrame = Result<Bytes, String>;
@@ -57,6 +59,7 @@ struct Session {
     commands: mpsc::Sender<SessionResponse>,
     /// Expiry of the agent's certificate, in seconds since 1970, and the name of the authority that signed it.
     certificate: (i64, String),
+    program: Option<ProgramStatus>,
 }
 
 impl std::fmt::Debug for AwaitedStream {
@@ -77,6 +80,7 @@ impl NodeSessions {
             id,
             commands,
             certificate,
+            program: None,
         };
         self.lock().sessions.insert(node.to_owned(), session);
         id
@@ -90,6 +94,48 @@ impl NodeSessions {
         sessions
             .map(|(node, session)| (node.clone(), session.certificate.clone()))
             .collect()
+    }
+
+    /// Notes the program that a connected agent runs. Its texts are cut and cleaned, because they reach other servers, the
+    /// store and the administrator's terminal.
+    pub(crate) fn set_program(&self, node: &str, mut program: ProgramStatus) {
+        let clean = |text: &mut String, bytes_max: usize| {
+            let fitting = text.char_indices();
+            let fitting = fitting.take_while(|(at, letter)| at + letter.len_utf8() <= bytes_max);
+            let printable = fitting.map(|(_, letter)| letter).filter(|letter| !letter.is_control());
+            *text = printable.collect();
+        };
+        clean(&mut program.failure, PROGRAM_FAILURE_MAX_BYTES);
+        clean(&mut program.failed_upgrade, PROGRAM_NAME_MAX_BYTES);
+        clean(&mut program.sha256, PROGRAM_NAME_MAX_BYTES);
+        if let Some(release) = &mut program.release {
+            clean(&mut release.version, PROGRAM_NAME_MAX_BYTES);
+            clean(&mut release.architecture, PROGRAM_NAME_MAX_BYTES);
+        }
+        if let Some(session) = self.lock().sessions.get_mut(node) {
+            session.program = Some(program);
+        }
+    }
+
+    /// Returns the programs of the connected agents, by the name of the node.
+    pub(crate) fn programs(&self) -> BTreeMap<String, ProgramStatus> {
+        let state = self.lock();
+        let sessions = state.sessions.iter();
+        sessions
+            .filter_map(|(node, session)| Some((node.clone(), session.program.clone()?)))
+            .collect()
+    }
+
+    /// Sends an order to an agent that is connected to this server and has yet to follow it.
+    pub(crate) fn order_program(&self, node: &str, order: &ProgramOrder) {
+        let state = self.lock();
+        if let Some(session) = state.sessions.get(node)
+            && session.program.as_ref().is_some_and(|program| program.needs(order))
+        {
+            let message = Some(session_response::Message::SwitchProgram(order.clone()));
+            // The order is repeated.
+            let _ = session.commands.try_send(SessionResponse { message });
+        }
     }
 
     /// Removes a session.

@@ -5,6 +5,8 @@ use tokio::sync::mpsc;
 use tonic::Status;
 use trireme_proto::v1::{StreamData, StreamFrame, StreamOutcome, stream_frame::Frame};
 
+use crate::auth::PermissionEnd;
+
 /// A stream into a pod: a command, an attached container, or a connection to a port. Dropping it ends the command or the
 /// connection.
 pub(crate) struct NodeStream {
@@ -41,6 +43,21 @@ impl NodeStream {
         Self {
             sender,
             frames: frames.boxed(),
+        }
+    }
+
+    /// Returns the same stream, whose outcome says so if the caller's permission ends first.
+    #[must_use]
+    pub(crate) fn until(self, end: PermissionEnd) -> Self {
+        let frames = end.limit(self.frames, |error| {
+            Frame::Outcome(StreamOutcome {
+                exit_code: 0,
+                error: error.message().to_owned(),
+            })
+        });
+        Self {
+            sender: self.sender,
+            frames,
         }
     }
 }

@@ -65,16 +65,19 @@ impl NodeTunnel {
         fetch: &FetchLogs,
     ) -> Result<Option<BoxStream<'static, Result<LogsChunk, ApiError>>>, ApiError> {
         for server in self.peers.others() {
-            let mut client = self.peers.client(&server)?;
+            // A log that its user does not read must not hold up other calls between servers.
+            let mut client = self.peers.separate_client(&server)?;
             let request = FetchNodeLogsRequest {
                 node: node.to_owned(),
                 fetch: Some(fetch.clone()),
             };
             match within_deadline(client.fetch_node_logs(request)).await {
                 Some(Ok(response)) => {
-                    let stream = response
-                        .into_inner()
-                        .map(|chunk| chunk.map_err(|status| of_other_server(&status)));
+                    let stream = response.into_inner().map(move |chunk| {
+                        // The connection closes with its client.
+                        let _connection = &client;
+                        chunk.map_err(|status| of_other_server(&status))
+                    });
                     return Ok(Some(stream.boxed()));
                 }
                 Some(Err(status)) if status.code() == Code::NotFound => {}

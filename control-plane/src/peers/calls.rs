@@ -9,15 +9,12 @@ use tonic::{Request, Status, service::interceptor::InterceptedService, transport
 use trireme_proto::v1::{
     ForwardHeartbeatsRequest, ForwardUsageRequest, NodeUsageReport, ReadAuditRequest, ReadAuditResponse,
     ReadUsageRequest, ServerStatusRequest, ServerStatusResponse, server_internal_client::ServerInternalClient,
+    upgrades_client::UpgradesClient,
 };
-use trireme_store::{
-    Member, Store,
-    kv::{Consistency, KeyRange, Kv, RangeRequest, Revision},
-    request_id,
-};
+use trireme_store::{Member, Store, request_id};
 
 use super::Connector;
-use crate::{limits::USAGE_FORWARD_TIMEOUT, status::ApiError};
+use crate::{limits::USAGE_FORWARD_TIMEOUT, registry::latest_revision, status::ApiError};
 
 /// Reads status and audit records of other servers.
 #[async_trait::async_trait]
@@ -96,6 +93,21 @@ impl ServerPeers {
     /// # Errors
     /// `InternalError` if the server's address is invalid.
     pub(crate) fn client(&self, member: &Member) -> Result<InternalClient, ApiError> {
+        let channel = self.shared_channel(member)?;
+        Ok(ServerInternalClient::with_interceptor(channel, name_request as _))
+    }
+
+    /// Like [`client`](Self::client), for the calls about upgrades.
+    pub(crate) fn upgrades_client(&self, member: &Member) -> Result<UpgradesClient<Channel>, ApiError> {
+        self.shared_channel(member).map(UpgradesClient::new)
+    }
+
+    /// Like [`separate_client`](Self::separate_client), for the transfer of a program.
+    pub(crate) fn separate_upgrades_client(&self, member: &Member) -> Result<UpgradesClient<Channel>, ApiError> {
+        self.connect(member).map(UpgradesClient::new)
+    }
+
+    fn shared_channel(&self, member: &Member) -> Result<Channel, ApiError> {
         let key = (member.id, member.api_address.clone());
         let mut channels = self
             .channels
@@ -109,7 +121,7 @@ impl ServerPeers {
                 channel
             }
         };
-        Ok(ServerInternalClient::with_interceptor(channel, name_request as _))
+        Ok(channel)
     }
 
     /// Returns a client of one server with a connection of its own, which closes with the client. A stream whose reader is
@@ -184,18 +196,6 @@ fn no_usage(status: &Status) -> ApiError {
 fn name_request(mut call: Request<()>) -> Result<Request<()>, Status> {
     request_id::attach(call.metadata_mut(), &request_id::current());
     Ok(call)
-}
-
-/// Returns the revision of the last acknowledged write, confirmed by a majority.
-///
-/// # Errors
-/// `ServiceUnavailable` without a majority.
-pub(crate) async fn latest_revision(kv: &dyn Kv) -> Result<Revision, ApiError> {
-    let nothing = RangeRequest {
-        count_only: true,
-        ..RangeRequest::latest(KeyRange::key("/"))
-    };
-    Ok(kv.range(nothing, Consistency::Linearizable).await?.revision)
 }
 
 #[async_trait::async_trait]

@@ -9,6 +9,7 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 use trireme_store::{PeerConnector, tune};
 
+use super::{Partition, PartitionedStream};
 use crate::pki::{CertificateSource, TLS_SERVER_NAME, TlsError, TrustedRoots, client_config_with, server_tls_name};
 
 pub(crate) use trireme_store::ConnectError;
@@ -17,6 +18,7 @@ pub(crate) use trireme_store::ConnectError;
 #[derive(Clone)]
 pub(crate) struct Connector {
     tls: TlsConnector,
+    partition: Arc<Partition>,
 }
 
 impl Connector {
@@ -27,7 +29,13 @@ impl Connector {
     pub(crate) fn new(source: Arc<CertificateSource>, roots: Arc<TrustedRoots>) -> Result<Self, TlsError> {
         Ok(Self {
             tls: TlsConnector::from(client_config_with(source, roots)?),
+            partition: Arc::default(),
         })
+    }
+
+    /// Returns the switch that stops its connections. Listeners use the same one.
+    pub(crate) fn partition(&self) -> Arc<Partition> {
+        self.partition.clone()
     }
 
     /// Returns a channel to server `server_id` at `address` (`host:port`). It connects at its first use, and again
@@ -50,12 +58,15 @@ impl Connector {
             tune(Endpoint::from_shared(format!("http://{address}")).map_err(|error| unusable(error.to_string()))?);
         let name = ServerName::try_from(name).map_err(|error| unusable(error.to_string()))?;
         let (tls, address) = (self.tls.clone(), address.to_owned());
+        let partition = self.partition.clone();
         Ok(
             endpoint.connect_with_connector_lazy(tower::service_fn(move |_: http::Uri| {
                 let (tls, name, address) = (tls.clone(), name.clone(), address.clone());
+                let partition = partition.clone();
                 async move {
                     let stream = TcpStream::connect(&address).await?;
                     stream.set_nodelay(true)?;
+                    let stream = PartitionedStream::new(stream, Some(partition));
                     tls.connect(name, stream).await.map(TokioIo::new)
                 }
             })),

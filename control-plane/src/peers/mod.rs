@@ -2,8 +2,10 @@
 
 mod calls;
 mod connector;
+mod partition;
 mod server_list;
 
-pub(crate) use calls::{ServerPeers, StatusSource, latest_revision};
+pub(crate) use calls::{ServerPeers, StatusSource};
 pub(crate) use connector::Connector;
+pub(crate) use partition::{Partition, PartitionedStream};
 pub(crate) use server_list::ServerList;

@@ -8,6 +8,7 @@ use rcgen::{
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SerialNumber, SigningKey,
 };
 use rustls_pki_types::{CertificateDer, pem::PemObject};
+use sha2::{Digest, Sha256};
 use trireme_client::token::CaDigest;
 use x509_parser::prelude::GeneralName;
 
@@ -292,12 +293,16 @@ fn unusable(reason: &dyn std::fmt::Display) -> PkiError {
 
 /// Returns true if a certificate should be renewed. `certificate_pem` can be a chain; its first certificate counts.
 ///
+/// Each certificate has a time of its own, so that servers that were installed together do not renew together.
+///
 /// # Errors
 /// [`PkiError::Parse`].
 pub fn renewal_due(certificate_pem: &str, now: Timestamp) -> Result<bool, PkiError> {
     let (begin, end) = certificate_expiry(certificate_pem)?;
     let validity_seconds = end.as_second() - begin.as_second();
-    Ok(end.as_second() - now.as_second() < validity_seconds / i64::from(limits::RENEW_LAST_SHARE))
+    let draw = i64::from(Sha256::digest(certificate_pem.trim().as_bytes())[0]);
+    let spread_seconds = validity_seconds / i64::from(limits::RENEW_SPREAD_SHARE) * draw / i64::from(u8::MAX);
+    Ok(end.as_second() - now.as_second() < validity_seconds / i64::from(limits::RENEW_LAST_SHARE) + spread_seconds)
 }
 
 fn set_validity(params: &mut CertificateParams, now: Timestamp, validity: Duration) {
@@ -429,13 +434,27 @@ mod tests {
     }
 
     #[test]
+    fn certificates_of_one_day_are_renewed_on_different_days() {
+        let authority = CertificateAuthority::create("c1", now()).expect("CA");
+        let renewal_day = |serial: u8| {
+            let issued = authority.issue_with_key(&Profile::node("n"), [serial; 16], now());
+            let pem = issued.expect("issued").certificate_pem;
+            let time = |day: i64| Timestamp::from_second(now().as_second() + day * 86_400).expect("in range");
+            (45..90).find(|day| renewal_due(&pem, time(*day)).expect("parsed"))
+        };
+        // Twenty certificates share one of nine days in one of 10^18 runs.
+        let days: std::collections::BTreeSet<Option<i64>> = (1..=20).map(renewal_day).collect();
+        assert!(days.len() > 1, "{days:?}");
+    }
+
+    #[test]
     fn certificates_are_renewed_in_their_last_third() {
         let authority = CertificateAuthority::create("c1", now()).expect("CA");
         let issued = authority
             .issue_with_key(&Profile::node("n"), [1; 16], now())
             .expect("issued");
         let day = |days: i64| Timestamp::from_second(now().as_second() + days * 86_400).expect("in range");
-        for (days, due) in [(0, false), (59, false), (61, true), (200, true)] {
+        for (days, due) in [(0, false), (50, false), (61, true), (200, true)] {
             assert_eq!(
                 renewal_due(&issued.certificate_pem, day(days)).expect("parsed"),
                 due,

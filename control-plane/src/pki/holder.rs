@@ -1,6 +1,9 @@
 //! Reads the holder of a certificate from its subject, and other details for people.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::{
+    net::{Ipv4Addr, Ipv6Addr},
+    time::Duration,
+};
 
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use x509_parser::{extensions::GeneralName, prelude::AttributeTypeAndValue};
@@ -23,6 +26,13 @@ pub(crate) fn subject_of(certificate: &CertificateDer<'_>) -> Option<Subject> {
 pub(crate) fn expiry_of(certificate: &CertificateDer<'_>) -> Option<i64> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     Some(parsed.validity().not_after.timestamp())
+}
+
+/// Returns the time for which a certificate was issued.
+pub(crate) fn validity_of(certificate: &CertificateDer<'_>) -> Option<Duration> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let seconds = parsed.validity().not_after.timestamp() - parsed.validity().not_before.timestamp();
+    u64::try_from(seconds).ok().map(Duration::from_secs)
 }
 
 /// Returns the name of the authority that signed a certificate.

@@ -40,9 +40,6 @@ impl IssuedCertificates {
     }
 
     /// Adds a certificate, and removes some that have expired.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn add(&self, certificate: &IssuedCertificate) -> Result<(), KvError> {
         let now = self.environment.timestamp().as_second();
         let expired = self
@@ -65,9 +62,6 @@ impl IssuedCertificates {
     }
 
     /// Returns the certificates that are still valid.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn list(&self) -> Result<Vec<IssuedCertificate>, KvError> {
         let now = self.environment.timestamp().as_second();
         let all = self.read().await?.into_iter().map(|(_, certificate)| certificate);

@@ -12,7 +12,7 @@ mod issued;
 mod key_set;
 mod kubeconfig;
 mod profile;
-mod remote;
+pub(crate) mod remote;
 mod requested;
 mod subject_name;
 mod tls;
@@ -26,7 +26,7 @@ mod webhook_tls;
 pub use authorities::{Authorities, Present, Rotation, RotationStep};
 pub use authority::{CertificateAuthority, IssuedIdentity, certificate_expiry, has_names, renewal_due};
 pub use holder::{CertificateDetails, details_of, details_of_pem};
-pub(crate) use holder::{expiry_of, installation_of, issuer_of, subject_of};
+pub(crate) use holder::{expiry_of, installation_of, issuer_of, subject_of, validity_of};
 pub use issued::{IssuedCertificate, IssuedCertificates};
 pub use kubeconfig::admin_kubeconfig;
 pub use profile::{
@@ -37,6 +37,7 @@ pub use tls::{
     CertificateSource, TlsError, TrustedRoots, client_config, client_config_with, server_config, server_config_with,
 };
 pub use token_issuers::{InvalidIssuedToken, TokenIssuers};
+pub(crate) use token_issuers::{LoginCode, LoginError};
 pub use token_keys::{InvalidToken, TokenKeyError, TokenKeys};
 pub use token_webhook::TokenWebhookConfig;
 pub(crate) use token_webhook::{TokenWebhook, TokenWebhookError};

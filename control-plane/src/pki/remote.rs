@@ -1,8 +1,8 @@
-//! Requests to servers outside of the cluster, which identify callers.
+//! Requests to servers outside of the cluster, such as those that identify callers or keep backups.
 //!
 //! Redirects are not followed. They could lead to places that only this server reaches.
 
-use http::{HeaderValue, Request, StatusCode, Uri, header};
+use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{body::Bytes, client::conn::http1};
 use hyper_util::rt::TokioIo;
@@ -17,7 +17,7 @@ use crate::limits::REMOTE_RESPONSE_MAX_BYTES;
 
 /// Failure of a request.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RemoteError {
+pub(crate) enum RemoteError {
     /// The server cannot be reached.
     #[error("{0}")]
     Unreachable(String),
@@ -31,7 +31,7 @@ pub(super) enum RemoteError {
 
 impl RemoteError {
     /// Returns true if the same request can succeed a moment later.
-    pub(super) fn is_transient(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Unreachable(_) => false,
             Self::Lost(_) => true,
@@ -50,6 +50,20 @@ pub(super) async fn send(
     tls: &TlsConnector,
     name: Option<&str>,
 ) -> Result<Bytes, RemoteError> {
+    let response = exchange(request, Some(tls), name, REMOTE_RESPONSE_MAX_BYTES).await?;
+    if !response.status().is_success() {
+        return Err(RemoteError::Status(response.status()));
+    }
+    Ok(response.into_body())
+}
+
+/// Like [`send`], but returns every response, with a body of up to `bytes_max`. Only a URI with `http` needs no `tls`.
+pub(crate) async fn exchange(
+    request: Request<Full<Bytes>>,
+    tls: Option<&TlsConnector>,
+    name: Option<&str>,
+    bytes_max: usize,
+) -> Result<Response<Bytes>, RemoteError> {
     let unreachable = |error: &dyn std::fmt::Display| RemoteError::Unreachable(error.to_string());
     let (mut parts, body) = request.into_parts();
     let uri = std::mem::take(&mut parts.uri);
@@ -66,17 +80,19 @@ pub(super) async fn send(
         .await
         .map_err(|error| unreachable(&error))?;
     if is_plain {
-        return exchange(stream, request).await;
+        return exchange_on(stream, request, bytes_max).await;
     }
+    let tls = tls.ok_or_else(|| unreachable(&"TLS is not configured"))?;
     let name = ServerName::try_from(name.unwrap_or(host).to_owned()).map_err(|error| unreachable(&error))?;
     let stream = tls.connect(name, stream).await.map_err(|error| unreachable(&error))?;
-    exchange(stream, request).await
+    exchange_on(stream, request, bytes_max).await
 }
 
-async fn exchange(
+async fn exchange_on(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<Full<Bytes>>,
-) -> Result<Bytes, RemoteError> {
+    bytes_max: usize,
+) -> Result<Response<Bytes>, RemoteError> {
     let lost = |error: &dyn std::fmt::Display| RemoteError::Lost(error.to_string());
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
         .await
@@ -84,10 +100,12 @@ async fn exchange(
     // It ends with the sender.
     tokio::spawn(connection);
     let response = sender.send_request(request).await.map_err(|error| lost(&error))?;
-    if !response.status().is_success() {
-        return Err(RemoteError::Status(response.status()));
-    }
-    let body = Limited::new(response.into_body(), REMOTE_RESPONSE_MAX_BYTES);
-    let body = body.collect().await.map_err(|error| lost(&error))?;
-    Ok(body.to_bytes())
+    let (parts, body) = response.into_parts();
+    let body = match Limited::new(body, bytes_max).collect().await {
+        Ok(body) => body.to_bytes(),
+        Err(error) if parts.status.is_success() => return Err(lost(&error)),
+        // The status of a refusal says enough.
+        Err(_) => Bytes::new(),
+    };
+    Ok(Response::from_parts(parts, body))
 }

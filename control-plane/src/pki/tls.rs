@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use rustls::{
     DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme,
     client::{
-        ResolvesClientCert, WebPkiServerVerifier,
+        ResolvesClientCert, Resumption, WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
     crypto::CryptoProvider,
@@ -18,6 +18,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject};
+use tokio_util::sync::CancellationToken;
 
 use super::subject_of;
 use crate::{limits::TLS_SESSIONS_MAX, pki::Subject};
@@ -211,6 +212,10 @@ struct Trust {
     servers: Arc<WebPkiServerVerifier>,
     /// Sessions that clients can resume. Their certificates are not verified again.
     sessions: Arc<ServerSessionMemoryCache>,
+    /// False for the first authorities of this process. No handshake or session can stem from others then.
+    is_replacement: bool,
+    /// Other authorities have taken the place of these.
+    replaced: CancellationToken,
 }
 
 impl TrustedRoots {
@@ -222,13 +227,34 @@ impl TrustedRoots {
         Ok(Arc::new(Self(ArcSwap::from_pointee(Trust::of(ca_pem)?))))
     }
 
-    /// Trusts other authorities from now on. Open connections stay.
+    /// Trusts other authorities from now on.
     ///
     /// # Errors
     /// [`TlsError`] for an unusable certificate. The present ones then stay.
     pub fn replace(&self, ca_pem: &str) -> Result<(), TlsError> {
-        self.0.store(Arc::new(Trust::of(ca_pem)?));
+        let next = Trust {
+            is_replacement: true,
+            ..Trust::of(ca_pem)?
+        };
+        self.0.swap(Arc::new(next)).replaced.cancel();
         Ok(())
+    }
+
+    /// Waits until the certificates that a handshake has accepted from a client are not trusted any more. That can be so at once: a
+    /// client can draw its handshake out over a replacement, and resume the session later.
+    pub(crate) async fn distrust(&self, own: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) {
+        loop {
+            let trust = self.0.load_full();
+            if trust.is_replacement
+                && trust
+                    .clients
+                    .verify_client_cert(own, intermediates, UnixTime::now())
+                    .is_err()
+            {
+                return;
+            }
+            trust.replaced.cancelled().await;
+        }
     }
 }
 
@@ -249,6 +275,8 @@ impl Trust {
                 .build()
                 .map_err(unusable)?,
             sessions: ServerSessionMemoryCache::new(TLS_SESSIONS_MAX),
+            is_replacement: false,
+            replaced: CancellationToken::new(),
         })
     }
 }
@@ -342,6 +370,8 @@ pub fn client_config_with(
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(ServersOnly(roots)))
         .with_client_cert_resolver(source);
+    // A resumed session would not be verified against the present authorities.
+    config.resumption = Resumption::disabled();
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
 }

@@ -1,5 +1,7 @@
 //! Verifies the tokens of external issuers (`OpenID` Connect). Their keys are read over HTTPS, and kept.
 
+mod login;
+
 use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -15,6 +17,8 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use trireme_logic::token_issuers::{IssuedTokenError, IssuedUser, TokenIssuer};
 
+use self::login::Logins;
+pub(crate) use self::login::{LoginCode, LoginError};
 use super::{TlsError, key_set::KeySet, remote, tls::public_client_config, token_memory::TokenMemory};
 use crate::limits::{
     ACCOUNT_TOKEN_MAX_BYTES, ISSUED_TOKEN_MEMORY, ISSUER_KEYS_MAX_AGE, ISSUER_READ_PERIOD, ISSUER_READ_TIMEOUT,
@@ -33,6 +37,7 @@ struct KnownIssuer {
     keys: Mutex<(Arc<KeySet>, Option<Instant>)>,
     /// Time of the last attempt to read them.
     tried_at: tokio::sync::Mutex<Option<Instant>>,
+    logins: Logins,
 }
 
 /// Reason why a token of a known issuer is refused.
@@ -41,6 +46,9 @@ pub enum InvalidIssuedToken {
     /// No key of the issuer signed it.
     #[error("its issuer {0} has no key that made its signature")]
     Signature(String),
+    /// Its header demands an extension. None is known here.
+    #[error("its header has critical extensions, which are not supported")]
+    Extension,
     /// The token is refused.
     #[error(transparent)]
     User(#[from] IssuedTokenError),
@@ -51,13 +59,18 @@ struct Header {
     alg: String,
     #[serde(default)]
     kid: String,
+    /// Extensions that a recipient must understand (RFC 7515).
+    crit: Option<Value>,
 }
 
 /// Description of an issuer.
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 struct Discovery {
     issuer: String,
     jwks_uri: String,
+    authorization_endpoint: Option<String>,
+    token_endpoint: Option<String>,
+    scopes_supported: Option<Vec<String>>,
 }
 
 impl TokenIssuers {
@@ -71,6 +84,7 @@ impl TokenIssuers {
                 tls: TlsConnector::from(public_client_config(&issuer.certificate_authority)?),
                 keys: Mutex::default(),
                 tried_at: tokio::sync::Mutex::default(),
+                logins: Logins::default(),
                 issuer,
             })
         });
@@ -95,6 +109,9 @@ impl TokenIssuers {
         let url = claims.get("iss")?.as_str().filter(|url| *url != own)?;
         let known = self.known.iter().find(|known| known.issuer.url == url)?;
         let (header, signature): (Header, _) = (decoded(header)?, URL_SAFE_NO_PAD.decode(signature).ok()?);
+        if header.crit.is_some() {
+            return Some(Err(InvalidIssuedToken::Extension));
+        }
         let keys = known.keys_with(&header.kid).await;
         if !keys.verify(&header.kid, &header.alg, signed.as_bytes(), &signature) {
             return Some(Err(InvalidIssuedToken::Signature(url.to_owned())));
@@ -147,7 +164,7 @@ impl KnownIssuer {
         self.keys().0
     }
 
-    async fn read_keys(&self) -> Result<KeySet, String> {
+    async fn describe(&self) -> Result<Discovery, String> {
         let description = get(&self.issuer.discovery_url, &self.tls).await?;
         let description: Discovery =
             serde_json::from_slice(&description).map_err(|error| format!("its description is not usable: {error}"))?;
@@ -157,6 +174,11 @@ impl KnownIssuer {
                 description.issuer
             ));
         }
+        Ok(description)
+    }
+
+    async fn read_keys(&self) -> Result<KeySet, String> {
+        let description = self.describe().await?;
         let keys = get(&description.jwks_uri, &self.tls).await?;
         KeySet::parse(&keys).map_err(|error| format!("its keys are not usable: {error}"))
     }

@@ -90,6 +90,8 @@ struct SigningKey {
 #[derive(Default)]
 struct KeyRing {
     keys: BTreeMap<String, SigningKey>,
+    /// Revision at which they were read.
+    revision: i64,
 }
 
 /// Header of a token.
@@ -163,10 +165,21 @@ impl TokenKeys {
                 }
             }
         }
-        *self.ring.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(ring);
+        ring.revision = pages.revision();
+        self.adopt(ring);
+        Ok(pages.revision())
+    }
+
+    /// Uses keys that were read, unless a later read was faster. They could contain a key that is revoked by now.
+    fn adopt(&self, ring: KeyRing) {
+        let mut present = self.ring.write().unwrap_or_else(PoisonError::into_inner);
+        if ring.revision < present.revision {
+            return;
+        }
+        *present = Arc::new(ring);
+        drop(present);
         // A token of a revoked key must not pass by memory.
         self.verified.write().unwrap_or_else(PoisonError::into_inner).clear();
-        Ok(pages.revision())
     }
 
     fn open(&self, kv: &KeyValue) -> Option<(String, SigningKey)> {
@@ -206,9 +219,6 @@ impl TokenKeys {
     }
 
     /// Seals all keys as if they were new, so that those that other secrets seal are not needed any more.
-    ///
-    /// # Errors
-    /// [`TokenKeyError`].
     pub async fn seal_again(&self) -> Result<(), TokenKeyError> {
         let mut pages = RangePages::new(&*self.kv, KeyRange::prefix(PREFIX), Consistency::Linearizable);
         while let Some(page) = pages.next().await? {
@@ -255,9 +265,6 @@ impl TokenKeys {
     }
 
     /// Creates the first key if there is none.
-    ///
-    /// # Errors
-    /// [`TokenKeyError`].
     pub async fn ensure(&self) -> Result<(), TokenKeyError> {
         if !self.current().keys.is_empty() {
             return Ok(());
@@ -279,9 +286,6 @@ impl TokenKeys {
 
     /// Adds a key that soon signs all tokens, and returns its id. With `revoke_older`, it signs at once, and tokens of other
     /// keys are refused from now on.
-    ///
-    /// # Errors
-    /// [`TokenKeyError`].
     pub async fn rotate(&self, revoke_older: bool) -> Result<String, TokenKeyError> {
         self.read(Consistency::Linearizable).await?;
         let now = self.environment.timestamp().as_second();
@@ -336,9 +340,6 @@ impl TokenKeys {
     }
 
     /// Returns a signed token.
-    ///
-    /// # Errors
-    /// [`TokenKeyError`].
     pub async fn sign(&self, claims: &TokenClaims) -> Result<String, TokenKeyError> {
         self.ensure().await?;
         let ring = self.current();
@@ -389,6 +390,11 @@ impl TokenKeys {
             known.insert(digest, claims.clone());
         }
         Ok(claims)
+    }
+
+    /// Returns false once the key that a token names is revoked.
+    pub(crate) fn has_key_of(&self, token: &str) -> bool {
+        header_of(token).is_some_and(|header| self.current().keys.contains_key(&header.kid))
     }
 
     fn known(&self, digest: &[u8; 32]) -> Option<Arc<TokenClaims>> {
@@ -571,6 +577,36 @@ mod tests {
         let newest = one.sign(&claims("3")).await.expect("a token");
         assert_eq!(header_of(&newest).expect("a header").kid, third);
         assert_eq!(one.verify(&token).await.expect_err("revoked"), InvalidToken::UnknownKey);
+    }
+
+    #[tokio::test]
+    async fn a_slow_read_does_not_bring_older_keys_back() {
+        let (_, environment) = testing::manual();
+        let keys = TokenKeys::start(Arc::new(LocalKv::new()), &["secret"], environment).expect("keys");
+        keys.ensure().await.expect("a key");
+        keys.adopt(KeyRing::default());
+        assert_eq!(keys.current().keys.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_damaged_key_verifies_nothing_and_is_replaced() {
+        let (_, environment) = testing::manual();
+        let kv: Arc<dyn Kv> = Arc::new(LocalKv::new());
+        let start = || TokenKeys::start(kv.clone(), &["secret"], environment.clone()).expect("keys");
+        let token = start().sign(&claims("1")).await.expect("a token");
+        let key = format!("{PREFIX}{}", header_of(&token).expect("a header").kid);
+        let damage = Txn {
+            success: vec![Op::put(Bytes::from(key), Bytes::from_static(b"damaged"))],
+            ..Txn::default()
+        };
+        kv.txn(damage, None).await.expect("written");
+        let keys = start();
+        assert_eq!(
+            keys.verify(&token).await.expect_err("refused"),
+            InvalidToken::UnknownKey
+        );
+        let new = keys.sign(&claims("2")).await.expect("a token");
+        assert!(keys.verify(&new).await.is_ok());
     }
 
     #[tokio::test]

@@ -42,7 +42,7 @@ pub(crate) struct TokenWebhook {
     unknown: TokenMemory<()>,
 }
 
-/// Reason why the webhook identifies nobody.
+/// Reason why the webhook identifies no user.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenWebhookError {
     /// The webhook says so.

@@ -71,7 +71,6 @@ impl Registry {
                 ..ObjectMeta::default()
             }),
             data: network.to_data(),
-            immutable: Some(true),
             ..ConfigMap::default()
         };
         let permit = Permit::system("bootstrap", None);

@@ -19,7 +19,7 @@ use super::{
     charge::add_charges,
     claims::{ClaimContext, add_claims},
     object_range, put,
-    stored::encode,
+    stored::{encode, encode_deleted},
 };
 use crate::{
     admission::{
@@ -185,15 +185,17 @@ impl Registry {
             if attempts.dry_run {
                 return Ok(step.into_changed(&reading.stored, reading.stored.revision()));
             }
+            let revision = reading.stored.revision();
             match self.write(permit, step, reading.stored, &charges).await? {
                 Written::Done(changed) => return Ok(changed),
                 Written::Overtaken(current) => {
                     was_overtaken = true;
-                    context = self.claim_context(ops, true).await?;
-                    reading = Reading {
-                        stored: current.ok_or_else(missing)?,
-                        certain: true,
-                    };
+                    let stored = current.ok_or_else(missing)?;
+                    // If the object is the same, another one may have taken a value that this one wants.
+                    if stored.revision() == revision {
+                        context = self.claim_context(ops, true).await?;
+                    }
+                    reading = Reading { stored, certain: true };
                 }
             }
         }
@@ -268,7 +270,7 @@ impl Step {
                 }
             }
             ChangeOutcome::Remove(mut object) => {
-                let value = encode(&mut *object)?;
+                let value = encode_deleted(&mut *object)?;
                 Self::Remove(object, value)
             }
         })

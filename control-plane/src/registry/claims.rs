@@ -15,13 +15,13 @@ use trireme_logic::{
     object::{KindOps, Object, ObjectKey},
 };
 use trireme_proto::api::{
-    core::v1::{ConfigMap, Service},
+    core::v1::{ConfigMap, Node, Service},
     networking::v1::ServiceCidr,
 };
 use trireme_store::kv::{Consistency, KeyRange, Op, RangePages, Txn};
 
-use super::{Registry, Stored, at_revision, object_range, put};
-use crate::{admission::ops_of, auth::Permit, status::ApiError};
+use super::{Registry, Stored, at_revision, object_range, pod_ranges::Offer, put};
+use crate::{admission::ops_of, auth::Permit, limits::CLAIM_GUESSES_MAX, status::ApiError};
 
 /// State by which values are chosen.
 pub(super) struct ClaimContext {
@@ -57,10 +57,30 @@ impl Registry {
         }))
     }
 
+    /// Gives a new object the values that it lacks. The first attempts guess, later ones read all claims. The offer must
+    /// last until the object is stored.
+    pub(super) async fn complete_new(
+        &self,
+        object: &mut dyn Object,
+        attempt: usize,
+    ) -> Result<Option<Offer<'_>>, ApiError> {
+        if !claims::may_claim(object.info()) {
+            return Ok(None);
+        }
+        // An object that asks for a value would ask for the same one again.
+        let may_guess = attempt == 0 || (attempt < CLAIM_GUESSES_MAX && claims::claims_of(&*object).is_empty());
+        if may_guess && let Some(offer) = self.offer_pod_ranges(object).await? {
+            return Ok(Some(offer));
+        }
+        // Pod ranges are given out in order, so a blind guess would always be wrong.
+        let certain = !may_guess || object.downcast_ref::<Node>().is_some();
+        if let Some(context) = self.claim_context(object.ops(), certain).await? {
+            context.complete(object, None)?;
+        }
+        Ok(None)
+    }
+
     /// The settings of the cluster's network.
-    ///
-    /// # Errors
-    /// Errors of the store.
     pub async fn network_settings(&self) -> Result<NetworkSettings, ApiError> {
         let key = ObjectKey::new(settings::NAMESPACE, settings::NAME);
         let stored = self
@@ -76,9 +96,6 @@ impl Registry {
     }
 
     /// Makes the claims that objects have without a key, as after an import of objects from another cluster. Returns how many.
-    ///
-    /// # Errors
-    /// Errors of the store.
     pub async fn restore_claims(&self, permit: &Permit, holders: &BTreeMap<Claim, Holder>) -> Result<usize, ApiError> {
         let taken = self.taken_claims().await?;
         let mut count = 0;

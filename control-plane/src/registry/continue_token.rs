@@ -8,11 +8,13 @@ use trireme_store::kv::Revision;
 use crate::{limits, status::ApiError};
 
 const VERSION: &str = "meta.k8s.io/v1";
+/// Revision in a token that continues at the latest one.
+const LATEST: Revision = -1;
 
 /// Position in a paged list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ContinueToken {
-    /// Revision of all pages.
+    /// Revision of all pages; 0 for the latest one.
     pub(super) revision: Revision,
     /// Store key at which the next page starts.
     pub(super) start: Bytes,
@@ -37,7 +39,7 @@ impl ContinueToken {
             .to_owned();
         let wire = Wire {
             v: VERSION.to_owned(),
-            rv: self.revision,
+            rv: if self.revision == 0 { LATEST } else { self.revision },
             start,
         };
         let text = serde_json::to_vec(&wire)
@@ -57,12 +59,12 @@ impl ContinueToken {
         let wire: Wire = serde_json::from_slice(&bytes).map_err(|_| invalid())?;
         let inside =
             !wire.start.is_empty() && !wire.start.starts_with('/') && !wire.start.split('/').any(|part| part == "..");
-        if wire.v != VERSION || wire.rv <= 0 || !inside {
+        if wire.v != VERSION || (wire.rv <= 0 && wire.rv != LATEST) || !inside {
             return Err(invalid());
         }
         let start = [prefix, wire.start.as_bytes()].concat();
         Ok(Self {
-            revision: wire.rv,
+            revision: wire.rv.max(0),
             start: start.into(),
         })
     }

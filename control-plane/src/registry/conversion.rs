@@ -168,6 +168,8 @@ impl Registry {
             .webhook_client
             .call(&client, review.to_json(texts), CONVERSION_TIMEOUT_SECONDS)
             .await;
+        // A webhook that refuses an object is alive. Only the request hears of that.
+        self.converter_calls.record(kind.info(), answer.as_ref().err().cloned());
         review.read(&answer.map_err(|why| format!("failed: {why}"))?, originals)
     }
 }

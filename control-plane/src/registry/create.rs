@@ -5,12 +5,10 @@ use bytes::Bytes;
 use trireme_logic::{
     admission::Operation,
     kinds,
+    network::claims::may_claim,
     object::{Object, ObjectKey},
 };
-use trireme_proto::api::{
-    core::v1::{Node, ResourceQuota},
-    scheduling::v1::PriorityClass,
-};
+use trireme_proto::api::{core::v1::ResourceQuota, scheduling::v1::PriorityClass};
 use trireme_store::kv::{
     Compare, CompareResult, CompareTarget, Consistency, KeyRange, Op, OpResponse, RangeRequest, Revision, Txn,
     TxnResponse,
@@ -23,7 +21,7 @@ use super::{
 use crate::{
     admission::{
         Admitted, Decoded,
-        admit::{Refused, admit_create},
+        admit::{NotAdmitted, admit_create},
         ops_of,
     },
     auth::{Permit, Subresource, Verb},
@@ -37,7 +35,7 @@ enum Inserted {
     /// An object of this name exists.
     Exists(Admitted),
     /// The namespace or a quota changed since admission.
-    SurroundingsChanged(Admitted),
+    ContextChanged(Admitted),
 }
 
 impl Registry {
@@ -88,11 +86,11 @@ impl Registry {
             context = self.policies.read(&namespace, Consistency::Linearizable).await?;
         }
         let mut names_tried = 0;
-        for _ in 0..limits::WRITE_ATTEMPTS_MAX {
+        for attempt in 0..limits::WRITE_ATTEMPTS_MAX {
             let definition = self.definition_unchanged(permit, info, certain).await?;
             let admitted = match admit_create(permit, decoded, &context, &self.environment) {
                 Ok(admitted) => admitted,
-                Err(Refused {
+                Err(NotAdmitted {
                     decoded: Some(refused), ..
                 }) if !certain => {
                     context = self.policies.read(&namespace, Consistency::Linearizable).await?;
@@ -106,13 +104,8 @@ impl Registry {
             let mut admitted = admitted;
             self.label_bound(admitted.object_mut()).await?;
             // A value that another request has taken in the meantime is chosen again.
-            let mut as_asked = None;
-            let is_node = admitted.object().downcast_ref::<Node>().is_some();
-            // Pod ranges are given out in order, so the first guess would always be wrong.
-            if let Some(context) = self.claim_context(admitted.object().ops(), certain || is_node).await? {
-                as_asked = Some(admitted.object().clone_object());
-                context.complete(admitted.object_mut(), None)?;
-            }
+            let as_asked = may_claim(info).then(|| admitted.object().clone_object());
+            let _offer = self.complete_new(admitted.object_mut(), attempt).await?;
             let has_claims = as_asked.is_some();
             let inserted = self
                 .store_new(permit, admitted, definition, reviewer.as_ref(), has_claims, dry_run)
@@ -126,7 +119,7 @@ impl Registry {
                     }
                     admitted
                 }
-                Inserted::SurroundingsChanged(mut admitted) => {
+                Inserted::ContextChanged(mut admitted) => {
                     if let Some(as_asked) = as_asked {
                         *admitted.object_box_mut() = as_asked;
                     }
@@ -145,7 +138,7 @@ impl Registry {
         ))
     }
 
-    /// Stores a new object, which `value` encodes, if its surroundings and the definition of its kind are as they were.
+    /// Stores a new object, which `value` encodes, if its admission context and the definition of its kind are as they were.
     async fn insert(
         &self,
         permit: &Permit,
@@ -163,7 +156,7 @@ impl Registry {
                 ..RangeRequest::latest(range)
             })],
         };
-        let charges = guard_surroundings(&admitted, &key.namespace, &mut txn)?;
+        let charges = guard_context(&admitted, &key.namespace, &mut txn)?;
         txn.compares.extend(definition);
         add_claims(None, Some(admitted.object()), &mut txn);
         let answer = self.commit(permit, txn).await?;
@@ -178,7 +171,7 @@ impl Registry {
         Ok(if object_exists(&answer) {
             Inserted::Exists(admitted)
         } else {
-            Inserted::SurroundingsChanged(admitted)
+            Inserted::ContextChanged(admitted)
         })
     }
 
@@ -220,11 +213,11 @@ impl Registry {
         let namespace = admitted.object().metadata().namespace.clone();
         let mut inserted = self.insert(permit, admitted, value.clone(), definition).await?;
         let _turn = match &inserted {
-            Inserted::SurroundingsChanged(_) => self.policies.turn(&namespace).await,
+            Inserted::ContextChanged(_) => self.policies.turn(&namespace).await,
             Inserted::Done(_) | Inserted::Exists(_) => return Ok(inserted),
         };
         for _ in 0..limits::WRITE_ATTEMPTS_MAX {
-            let Inserted::SurroundingsChanged(admitted) = inserted else {
+            let Inserted::ContextChanged(admitted) = inserted else {
                 return Ok(inserted);
             };
             let context = self.policies.read(&namespace, Consistency::Linearizable).await?;
@@ -283,7 +276,7 @@ fn depends_on_others(object: &dyn Object) -> bool {
 
 /// Adds the state that admission saw to the preconditions: the namespace's revision, no quotas newer than those seen,
 /// and the revisions of charged quotas. Returns the charged quotas by name.
-fn guard_surroundings(
+fn guard_context(
     admitted: &Admitted,
     namespace: &str,
     txn: &mut Txn,

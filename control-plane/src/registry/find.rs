@@ -1,10 +1,11 @@
 //! Lists few objects among many: an index returns their names, and each object is read by itself.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use trireme_logic::{
     kind::KindInfo,
     kinds,
+    network::{claims::Claim, settings::NetworkSettings},
     object::{KindOps, ObjectKey},
 };
 use trireme_store::kv::{Consistency, KeyRange, KeyValue, KvError, RangeRequest, RangeResponse, Revision};
@@ -25,6 +26,12 @@ pub trait Finder: Send + Sync {
         revision: Revision,
         most: usize,
     ) -> Option<Found>;
+
+    /// Returns the last pod range that a node has in each range of the cluster, at `revision` or later. `None` if the
+    /// index does not tell soon.
+    async fn last_pod_ranges(&self, _settings: &NetworkSettings, _revision: Revision) -> Option<BTreeSet<Claim>> {
+        None
+    }
 }
 
 /// Result of an index lookup.
@@ -45,9 +52,6 @@ impl Registry {
 
     /// Returns the selected objects of a range, and perhaps a few others, as a range read would. `None` if the range
     /// must be read.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub(super) async fn find_selected(
         &self,
         ops: &'static dyn KindOps,

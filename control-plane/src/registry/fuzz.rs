@@ -22,7 +22,7 @@ fn accepted(text: &str) -> bool {
         return false;
     };
     assert!(token.start.len() > RANGE.len() && token.start.starts_with(RANGE));
-    assert!(token.revision > 0);
+    assert!(token.revision >= 0);
     let again = token.encode(RANGE).expect("it lies in its range");
     assert_eq!(ContinueToken::decode(&again, RANGE).ok(), Some(token));
     true

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use trireme_logic::{
     kinds,
     object::{KindOps, ObjectKey},
@@ -22,7 +23,7 @@ use super::{
 use crate::{
     auth::{Permit, Subresource, Verb},
     limits,
-    status::ApiError,
+    status::{ApiError, Reason},
 };
 
 /// End of a list.
@@ -44,6 +45,8 @@ pub struct ObjectList {
     sought: Option<Sought>,
     /// Common prefix of the store keys, which tokens omit.
     prefix: String,
+    /// Store key at which this page starts, unless it is the first one.
+    continued_at: Option<Bytes>,
     /// Maximum number of objects; 0 for no limit.
     limit: usize,
     taken: usize,
@@ -105,9 +108,10 @@ impl Registry {
         self.contact.check(request.from)?;
         let prefix = kinds::namespace_prefix(ops.info(), &request.namespace);
         let mut progress = Progress::new(ops, selected_range(ops, request, &prefix));
-        let mut sought = None;
+        let (mut sought, mut continued_at) = (None, None);
         if !request.continue_token.is_empty() {
             let token = ContinueToken::decode(&request.continue_token, prefix.as_bytes())?;
+            continued_at = Some(token.start.clone());
             progress.begin_at(token.start, token.revision);
         } else if let Some(revision) = request.from.exact_revision() {
             progress.fix(revision);
@@ -125,6 +129,7 @@ impl Registry {
             selection: request.selection.clone(),
             sought,
             prefix,
+            continued_at,
             limit: request.limit,
             taken: 0,
             taken_bytes: 0,
@@ -178,7 +183,8 @@ impl ObjectList {
             Some(found) => registry.add_selected(progress, selection, &found, seat).await?,
             None => {
                 let read = (wanted, self.freshness);
-                registry.read_on(progress, selection, read, seat).await?
+                let result = registry.read_on(progress, selection, read, seat).await;
+                result.map_err(|error| self.offer_rest(error))?
             }
         };
         let items = self.progress.take_items();
@@ -194,6 +200,16 @@ impl ObjectList {
             self.end = Some(self.page_end().await?);
         }
         Ok(items)
+    }
+
+    /// Adds a token to the error of an expired page, with which the client can read the page at the latest revision.
+    fn offer_rest(&self, error: ApiError) -> ApiError {
+        let start = self.continued_at.clone().filter(|_| error.reason() == Reason::Expired);
+        let token = start.map(|start| ContinueToken { revision: 0, start }.encode(self.prefix.as_bytes()));
+        match token {
+            Some(Ok(token)) => error.continued_by(token),
+            Some(Err(_)) | None => error,
+        }
     }
 
     /// Releases the reservation of slices that are not needed any more.
@@ -250,6 +266,7 @@ impl ObjectList {
             progress: self.progress.rest(),
             selection: self.selection.clone(),
             sought: None,
+            continued_at: self.continued_at.clone(),
             prefix: self.prefix.clone(),
             limit: self.limit,
             taken: self.taken,

@@ -42,6 +42,18 @@ impl Registry {
         Ok(Some(seat.map_err(KvError::from)?))
     }
 
+    /// Waits for a seat of the bulk level, for work on many objects in memory.
+    ///
+    /// # Errors
+    /// `TooManyRequests` if the queue is full.
+    pub(crate) async fn acquire_bulk_seat(&self, flow: Flow) -> Result<Option<Seat>, ApiError> {
+        let Some(flow_control) = self.kv.flow_control() else {
+            return Ok(None);
+        };
+        let seat = flow_control.acquire(bulk(flow), 0).await;
+        Ok(Some(seat.map_err(KvError::from)?))
+    }
+
     /// Reserves memory for a response of `bytes` bytes, until the client has received it.
     ///
     /// # Errors

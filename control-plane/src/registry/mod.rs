@@ -12,26 +12,33 @@ mod bootstrap;
 mod change;
 mod charge;
 mod claims;
+mod cluster_settings;
 mod contact;
 mod continue_token;
 mod conversion;
+mod converter_health;
 mod create;
 mod definition;
 mod delete;
 mod delete_collection;
+mod event;
 mod evict;
+mod existing_pods;
 mod find;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
+mod history;
 mod list;
 mod list_admission;
 mod migrate;
 mod node;
 mod own_writes;
 mod patch;
+mod pod_ranges;
 mod policing;
 mod policy;
 mod read;
+mod recent_changes;
 mod reviewer;
 mod reviewing;
 mod scale;
@@ -47,7 +54,7 @@ pub(crate) mod world_cache;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, atomic::Ordering};
 
 use tokio_util::sync::{CancellationToken, DropGuard};
 use trireme_logic::{
@@ -63,13 +70,17 @@ pub use ahead::ListAhead;
 pub use apply::{AppliedObject, ApplyRequest};
 pub use change::Changed;
 pub use delete::{DeleteOptions, Deleted, Propagation};
+pub(crate) use event::new_event;
 pub use evict::Eviction;
 pub use find::{Finder, Found};
+pub(crate) use history::ObjectWrite;
 pub use list::{ListEnd, ObjectList};
 pub use node::ReportOutcome;
 pub(crate) use node::name_taken;
 pub use patch::PatchRequest;
+pub(crate) use read::latest_revision;
 pub use read::{ListPage, ListRequest, ReadFrom};
+pub(crate) use recent_changes::{Action as ChangeAction, RecentChange, RecentChanges};
 pub use selection::Selection;
 pub use stored::Stored;
 pub use watch::{ObjectWatch, WatchChange, WatchRequest};
@@ -86,8 +97,12 @@ use crate::{
 };
 use admission_rules::AdmissionRules;
 use contact::Contact;
+use converter_health::ConverterCalls;
 use policy::PolicyCache;
 use shared_events::SharedEvents;
+
+/// Annotation of an audit record with the revision of the request's last write. It links a version of an object to its user.
+pub const REVISION_ANNOTATION: &str = "trireme.io/revision";
 
 /// Access to stored objects of every kind.
 pub struct Registry {
@@ -96,12 +111,14 @@ pub struct Registry {
     policies: Arc<PolicyCache>,
     admission_rules: Arc<AdmissionRules>,
     webhook_client: WebhookClient,
+    converter_calls: ConverterCalls,
     /// Index of objects by label and field, if there is one.
     finder: OnceLock<Arc<dyn Finder>>,
     shared_events: Arc<SharedEvents>,
     contact: Contact,
     /// Network settings of a new cluster.
     initial_network: OnceLock<NetworkSettings>,
+    offered_ranges: pod_ranges::OfferedRanges,
     _stop_policies: DropGuard,
 }
 
@@ -120,17 +137,20 @@ impl Registry {
             policies,
             admission_rules,
             webhook_client: WebhookClient::default(),
+            converter_calls: ConverterCalls::default(),
             finder: OnceLock::new(),
             initial_network: OnceLock::new(),
+            offered_ranges: pod_ranges::OfferedRanges::default(),
             shared_events: Arc::default(),
             _stop_policies: stop.drop_guard(),
         })
     }
 
-    /// Sets the seconds for which new pods stay on an unready node, unless they specify a toleration. Only the first
-    /// call has an effect.
+    /// Sets the seconds for which new pods stay on an unready node, unless they specify a toleration.
     pub fn set_default_toleration(&self, seconds: i64) {
-        let _ = self.policies.default_toleration_seconds.set(seconds);
+        self.policies
+            .default_toleration_seconds
+            .store(seconds, Ordering::Relaxed);
     }
 
     /// Sets the network settings that [`bootstrap`](Self::bootstrap) stores. Only the first call has an effect.
@@ -166,6 +186,12 @@ impl Registry {
         let level = permit.requester(0).level;
         let response = timed("commit_ms", self.kv.txn_in(level, txn, permit.fence())).await?;
         record("revision", || response.revision);
+        if response.succeeded {
+            let revision = response.revision;
+            permit
+                .identity()
+                .note(|notes| notes.annotate(REVISION_ANNOTATION, revision.to_string()));
+        }
         Ok(response)
     }
 }

@@ -3,7 +3,7 @@
 
 use trireme_logic::{
     facts::{
-        pods::{RESIZE_IN_PROGRESS, RESIZE_PENDING},
+        pods::{DISRUPTION_TARGET, RESIZE_IN_PROGRESS, RESIZE_PENDING},
         storage::{LOCAL_VOLUME_DIRECTORY, finish_expansion, node_to_remove_from},
     },
     field_error::FieldErrors,
@@ -60,6 +60,27 @@ impl Registry {
         status: &PodStatus,
         terminated: bool,
     ) -> Result<ReportOutcome, ApiError> {
+        match self.store_pod_status(permit, key, uid, status, terminated).await {
+            // The deletion of the pod waits for this report.
+            Err(error) if terminated && error.reason() == Reason::RequestEntityTooLarge => {
+                let short = PodStatus {
+                    phase: status.phase.clone(),
+                    ..PodStatus::default()
+                };
+                self.store_pod_status(permit, key, uid, &short, terminated).await
+            }
+            other => other,
+        }
+    }
+
+    async fn store_pod_status(
+        &self,
+        permit: &Permit,
+        key: &ObjectKey,
+        uid: &str,
+        status: &PodStatus,
+        terminated: bool,
+    ) -> Result<ReportOutcome, ApiError> {
         let node = permit.require_node()?.to_owned();
         let now = self.environment.now();
         let mut refusal = None;
@@ -83,9 +104,6 @@ impl Registry {
     }
 
     /// Removes the finalizer of a deleted volume whose directory its node has removed. Other volumes stay unchanged.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn release_volume(&self, permit: &Permit, name: &str, uid: &str) -> Result<(), ApiError> {
         let node = permit.require_node()?.to_owned();
         let (volumes, key) = (ops_of("", "persistentvolumes"), ObjectKey::new("", name));
@@ -117,9 +135,6 @@ impl Registry {
     }
 
     /// Stores the size that a node has given to the file system of a claim. A claim that was replaced stays unchanged.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub async fn finish_expansion(&self, permit: &Permit, expanded: &ExpandedClaim) -> Result<(), ApiError> {
         permit.require_node()?;
         let claims = ops_of("", "persistentvolumeclaims");
@@ -406,15 +421,22 @@ fn is_final(phase: &str) -> bool {
 }
 
 /// Pod conditions that the node sets, as in Kubernetes.
-const CONDITIONS_OF_NODE: [&str; 7] = [
+const CONDITIONS_OF_NODE: [&str; 8] = [
     "PodReadyToStartContainers",
     "Initialized",
     "ContainersReady",
     "Ready",
     "PodScheduled",
+    "AllContainersRestarting",
     RESIZE_PENDING,
     RESIZE_IN_PROGRESS,
 ];
+
+/// Returns true for a condition that the node has set. Controllers set `DisruptionTarget`, too, with other reasons.
+fn is_of_node(condition: &PodCondition) -> bool {
+    CONDITIONS_OF_NODE.contains(&condition.r#type.as_str())
+        || (condition.r#type == DISRUPTION_TARGET && condition.reason == "TerminationByKubelet")
+}
 
 /// Merges a reported status into the stored one. Fields and conditions of other writers stay, because the node may have
 /// seen old versions.
@@ -431,7 +453,7 @@ fn merge_status(before: PodStatus, reported: &PodStatus) -> PodStatus {
     }
     status.resource_claim_statuses = before.resource_claim_statuses;
     let mut known: Vec<PodCondition> = std::mem::take(&mut status.conditions);
-    known.retain(|condition| CONDITIONS_OF_NODE.contains(&condition.r#type.as_str()));
+    known.retain(is_of_node);
     let mut conditions: Vec<PodCondition> = before
         .conditions
         .into_iter()

@@ -8,7 +8,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
-    sync::{Arc, OnceLock, PoisonError, RwLock},
+    sync::{
+        Arc, PoisonError, RwLock,
+        atomic::{AtomicI64, Ordering},
+    },
     time::Duration,
 };
 
@@ -36,6 +39,7 @@ use crate::{
         ops_of,
     },
     auth::{Permit, RequestInfo, Subresource},
+    limits::DEFAULT_TOLERATION_SECONDS,
     status::ApiError,
 };
 
@@ -51,7 +55,7 @@ pub(super) struct PolicyCache {
     state: RwLock<State>,
     turns: [Mutex<()>; TURNS],
     /// Set by [`Registry::set_default_toleration`](super::Registry::set_default_toleration).
-    pub(super) default_toleration_seconds: OnceLock<i64>,
+    pub(super) default_toleration_seconds: AtomicI64,
 }
 
 #[derive(Default)]
@@ -115,7 +119,7 @@ impl PolicyCache {
             kv,
             state: RwLock::default(),
             turns,
-            default_toleration_seconds: OnceLock::new(),
+            default_toleration_seconds: AtomicI64::new(DEFAULT_TOLERATION_SECONDS),
         });
         for followed in Followed::ALL {
             let (cache, stop) = (cache.clone(), stop.clone());
@@ -126,8 +130,8 @@ impl PolicyCache {
 
     /// Returns the admission context of a create in `namespace`, empty for cluster-scoped kinds.
     pub(super) async fn context(&self, namespace: &str) -> Result<AdmissionContext, ApiError> {
-        if let Some(surroundings) = self.at_hand(namespace) {
-            return Ok(surroundings);
+        if let Some(context) = self.at_hand(namespace) {
+            return Ok(context);
         }
         self.read(namespace, Consistency::Linearizable).await
     }
@@ -201,7 +205,7 @@ impl PolicyCache {
             priority_classes: state.priority_classes.clone(),
             default_storage_class: state.default_storage_class(),
             default_ingress_class: state.default_ingress_class(),
-            default_toleration_seconds: self.default_toleration_seconds.get().copied(),
+            default_toleration_seconds: Some(self.default_toleration_seconds.load(Ordering::Relaxed)),
             // Only changes of claims need it, and they read it from the store.
             expandable_storage_classes: BTreeSet::new(),
             service_accounts: state.service_accounts.get(namespace).cloned().unwrap_or_default(),
@@ -232,7 +236,7 @@ impl PolicyCache {
         }
         let found = state.namespaces.remove(namespace);
         Ok(AdmissionContext {
-            default_toleration_seconds: self.default_toleration_seconds.get().copied(),
+            default_toleration_seconds: Some(self.default_toleration_seconds.load(Ordering::Relaxed)),
             default_storage_class: state.default_storage_class(),
             default_ingress_class: state.default_ingress_class(),
             expandable_storage_classes: state.expandable_storage_classes(),

@@ -9,7 +9,7 @@ use trireme_logic::{
 };
 use trireme_store::{
     flow_control::{ResponseReservation, Seat},
-    kv::{Consistency, KeyRange, KeyValue, KvError, RangeRequest, RangeResponse, Revision},
+    kv::{Consistency, KeyRange, KeyValue, Kv, KvError, RangeRequest, RangeResponse, Revision},
 };
 
 use super::{
@@ -103,6 +103,18 @@ pub(super) struct Progress {
     items: Vec<Stored>,
     /// Size of the items in bytes.
     bytes: usize,
+}
+
+/// Returns the revision of the last acknowledged write, confirmed by a majority.
+///
+/// # Errors
+/// `ServiceUnavailable` without a majority.
+pub(crate) async fn latest_revision(kv: &dyn Kv) -> Result<Revision, ApiError> {
+    let nothing = RangeRequest {
+        count_only: true,
+        ..RangeRequest::latest(KeyRange::key("/"))
+    };
+    Ok(kv.range(nothing, Consistency::Linearizable).await?.revision)
 }
 
 impl Registry {

@@ -368,7 +368,7 @@ impl Reviewer<'_> {
                 tracing::warn!(
                     configuration = hook.configuration,
                     error = why,
-                    "went on without a webhook"
+                    "continued without a webhook"
                 );
                 let kind = if is_mutating { "mutation" } else { "validating" };
                 let name = format!(

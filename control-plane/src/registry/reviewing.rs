@@ -63,9 +63,6 @@ impl Registry {
     }
 
     /// Returns the reviewer of a request; `None` if the rules of none select it.
-    ///
-    /// # Errors
-    /// Those of the store.
     pub(super) async fn reviewer<'a>(
         &'a self,
         permit: &'a Permit,

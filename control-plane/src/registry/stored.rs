@@ -316,13 +316,25 @@ fn without_type(info: &KindInfo, json: Vec<u8>) -> Vec<u8> {
 
 /// Encodes an object for the store, without its revision. Refuses objects above the size limit.
 pub(super) fn encode(object: &mut dyn Object) -> Result<Bytes, ApiError> {
+    if object.metadata().deletion_timestamp.is_some() {
+        return encode_deleted(object);
+    }
+    encode_within(object, limits::OBJECT_MAX_BYTES - limits::DELETION_RESERVE_BYTES)
+}
+
+/// Encodes an object that is deleted. It may be larger than others, so that no object is too large to be deleted.
+pub(super) fn encode_deleted(object: &mut dyn Object) -> Result<Bytes, ApiError> {
+    encode_within(object, limits::OBJECT_MAX_BYTES)
+}
+
+fn encode_within(object: &mut dyn Object, limit: usize) -> Result<Bytes, ApiError> {
     object.metadata_mut().resource_version.clear();
     let value = object.to_protobuf();
     let info = object.info();
     let limit = if is_encrypted_kind(info) {
-        limits::OBJECT_MAX_BYTES - OVERHEAD_BYTES
+        limit - OVERHEAD_BYTES
     } else {
-        limits::OBJECT_MAX_BYTES
+        limit
     };
     if value.len() > limit {
         return Err(ApiError::too_large(format!(
@@ -422,9 +434,16 @@ mod tests {
         };
         let near = limits::OBJECT_MAX_BYTES - 10_000;
         let beside = encoded(near).expect("small enough").len() - near;
-        let most = limits::OBJECT_MAX_BYTES - beside;
-        assert_eq!(encoded(most).expect("at the limit").len(), limits::OBJECT_MAX_BYTES);
+        let limit = limits::OBJECT_MAX_BYTES - limits::DELETION_RESERVE_BYTES;
+        let most = limit - beside;
+        assert_eq!(encoded(most).expect("at the limit").len(), limit);
         let error = encoded(most + 1).expect_err("refused");
         assert_eq!(error.reason(), crate::status::Reason::RequestEntityTooLarge);
+
+        let meta = pod.metadata.as_mut().expect("present");
+        meta.deletion_timestamp.get_or_insert_default().seconds = 1;
+        encode(&mut pod).expect("a deletion has room");
+        pod.metadata.as_mut().expect("present").generate_name = "x".repeat(limits::DELETION_RESERVE_BYTES);
+        encode(&mut pod).expect_err("but not without limit");
     }
 }

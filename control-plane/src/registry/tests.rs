@@ -10,6 +10,7 @@ mod deleting;
 mod encrypted;
 mod evicting;
 mod flow_control;
+mod history;
 mod lagging;
 mod listing;
 mod migrating;

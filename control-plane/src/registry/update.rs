@@ -4,7 +4,7 @@ use super::{Changed, Registry, change::Attempts, own_writes::require_own_record}
 use crate::{
     admission::{Decoded, change::prepare_change_among},
     auth::{Permit, Subresource, Verb},
-    status::ApiError,
+    status::{ApiError, Reason},
 };
 use trireme_logic::{
     field_error::FieldErrors,
@@ -67,6 +67,38 @@ impl Registry {
             )
         })
         .await
+    }
+
+    /// Replaces one part of an object, or creates the object if its kind permits that. Returns true if it was created.
+    ///
+    /// # Errors
+    /// As [`update`](Self::update) and [`create`](Self::create).
+    pub(crate) async fn update_or_create(
+        &self,
+        permit: &Permit,
+        decoded: Decoded,
+        part: Subresource,
+        dry_run: bool,
+    ) -> Result<(Changed, bool), ApiError> {
+        let object = decoded.object();
+        let (info, meta) = (object.info(), object.metadata());
+        // An object with a uid or a version was read earlier. An update must not bring it back after its deletion.
+        let is_new = meta.uid.is_empty() && meta.resource_version.is_empty();
+        let may_create = is_new && part == Subresource::None && kinds::is_created_by_update(info);
+        let new = may_create.then(|| Decoded::internal(object.clone_object()));
+        let key = target(permit, &object.key());
+        match (self.update_part(permit, decoded, part, dry_run).await, new) {
+            (Err(error), Some(new)) if error.reason() == Reason::NotFound => {
+                permit.require_create(permit.request_info().map_or(info, |request| request.kind()), &key)?;
+                let changed = Changed {
+                    stored: self.create_permitted(permit, new, dry_run).await?,
+                    before: None,
+                    gone: false,
+                };
+                Ok((changed, true))
+            }
+            (changed, _) => Ok((changed?, false)),
+        }
     }
 
     /// Replaces only the owner references and finalizers, if uid and version still match. Loops may have only an

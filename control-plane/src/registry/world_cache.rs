@@ -6,14 +6,18 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    sync::{Arc, LazyLock, Mutex, RwLock},
+    sync::{Arc, LazyLock, Mutex, OnceLock, RwLock},
 };
 
 use tokio::sync::{Notify, mpsc, watch};
 use trireme_logic::{
-    facts::{pods, storage},
+    facts::{configuration::ConfigurationKind, pods, storage},
     kind::{Kind, KindInfo},
     kinds::{self, Catalogue},
+    network::{
+        claims::{self, Claim},
+        settings::NetworkSettings,
+    },
     object::{KindOps, Object, ObjectKey},
     world::{Change, Mutation, World, take_excerpt},
 };
@@ -32,8 +36,9 @@ use trireme_store::kv::{
 
 use crate::{
     auth::Authorizer,
+    environment::Environment,
     limits::{FINDER_WAIT, WORLD_RETRY_PAUSE},
-    registry::{Finder, Found, Selection, Stored},
+    registry::{Finder, Found, RecentChanges, Selection, Stored},
     status::ApiError,
 };
 
@@ -44,6 +49,7 @@ pub(crate) struct WorldCache {
     subscribers: Mutex<Vec<mpsc::UnboundedSender<Arc<Change>>>>,
     node_wakeups: Mutex<BTreeMap<String, Arc<Notify>>>,
     authorizer: Arc<Authorizer>,
+    recent: OnceLock<Arc<RecentChanges>>,
 }
 
 impl WorldCache {
@@ -55,12 +61,19 @@ impl WorldCache {
             subscribers: Mutex::default(),
             node_wakeups: Mutex::default(),
             authorizer: Arc::default(),
+            recent: OnceLock::new(),
         })
     }
 
     /// Returns the permissions of all users, which follow the roles and bindings of the world.
     pub(crate) fn authorizer(&self) -> &Arc<Authorizer> {
         &self.authorizer
+    }
+
+    /// Returns the recent changes. They are recorded from the first call on.
+    pub(crate) fn recent_changes(&self, environment: &Environment) -> Arc<RecentChanges> {
+        let start = || Arc::new(RecentChanges::new(environment.clone()));
+        self.recent.get_or_init(start).clone()
     }
 
     /// Computes a value from the world.
@@ -93,6 +106,14 @@ impl WorldCache {
             Ok(_) => Ok(()),
             Err(_) => Err(ApiError::unavailable("this server is stopping")),
         }
+    }
+
+    /// Waits briefly until the world reaches `revision`. `None` if it does not.
+    async fn shows_soon(&self, revision: Revision) -> Option<()> {
+        tokio::time::timeout(FINDER_WAIT, self.wait_for(revision))
+            .await
+            .ok()?
+            .ok()
     }
 
     /// Returns a receiver for all later changes. It must be drained quickly, because its queue has no limit.
@@ -241,6 +262,9 @@ impl WorldCache {
         self.authorizer.follow(changes, revision);
         if !changes.is_empty() {
             self.wake_nodes(changes);
+            if let Some(recent) = self.recent.get() {
+                recent.note(changes);
+            }
             let mut subscribers = self
                 .subscribers
                 .lock()
@@ -255,8 +279,8 @@ impl WorldCache {
         });
     }
 
-    /// Notifies nodes of changes to their pods, to the volumes of these pods, and to themselves. Changed secrets and
-    /// configuration notify all nodes with pods in their namespace, and changed CSI drivers and trust bundles all nodes.
+    /// Notifies nodes of changes to their pods, to the volumes, secrets and configuration of these pods, and to themselves.
+    /// Changed CSI drivers and trust bundles notify all nodes.
     fn wake_nodes(&self, changes: &[Arc<Change>]) {
         let indirect = self.read(|world| {
             let mut nodes = nodes_of_volumes(world, changes);
@@ -320,10 +344,7 @@ impl Finder for WorldCache {
         revision: Revision,
         most: usize,
     ) -> Option<Found> {
-        let shown = tokio::time::timeout(FINDER_WAIT, self.wait_for(revision)).await;
-        if !matches!(shown, Ok(Ok(()))) {
-            return None;
-        }
+        self.shows_soon(revision).await?;
         self.read(|world| {
             let keys = world.candidates(info, namespace, selection.labels(), selection.fields(), most)?;
             Some(Found {
@@ -331,6 +352,11 @@ impl Finder for WorldCache {
                 keys,
             })
         })
+    }
+
+    async fn last_pod_ranges(&self, settings: &NetworkSettings, revision: Revision) -> Option<BTreeSet<Claim>> {
+        self.shows_soon(revision).await?;
+        Some(self.read(|world| claims::last_pod_ranges(world, settings)))
     }
 }
 
@@ -355,22 +381,21 @@ fn nodes_of_volumes(world: &World, changes: &[Arc<Change>]) -> BTreeSet<String> 
     nodes
 }
 
-/// Returns the nodes that may use a changed secret or ConfigMap.
+/// Returns the nodes that use a changed secret or ConfigMap.
 fn nodes_of_configuration(world: &World, changes: &[Arc<Change>]) -> BTreeSet<String> {
-    let mut namespaces = BTreeSet::new();
+    let mut nodes = BTreeSet::new();
     let mut secrets = BTreeSet::new();
     for change in changes {
-        if change.of::<Secret>().is_some() {
+        let kind = if change.of::<Secret>().is_some() {
             secrets.insert(&change.key);
-        } else if change.of::<ConfigMap>().is_none() {
+            ConfigurationKind::Secret
+        } else if change.of::<ConfigMap>().is_some() {
+            ConfigurationKind::ConfigMap
+        } else {
             continue;
-        }
-        namespaces.insert(change.key.namespace.as_str());
+        };
+        nodes.extend(world.nodes_using(kind, change.key.clone()).map(str::to_owned));
     }
-    let pods = namespaces
-        .into_iter()
-        .flat_map(|namespace| world.list::<Pod>(namespace));
-    let mut nodes: BTreeSet<String> = pods.map(|pod| pods::spec(pod).node_name.clone()).collect();
     if !secrets.is_empty() {
         // A storage driver's secret is usually in the driver's namespace.
         let uses_one = |volume: &&PersistentVolume| {

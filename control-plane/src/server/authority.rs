@@ -141,7 +141,7 @@ impl Driver {
             if let Some(present) = present
                 && let Err(error) = self.advance(present).await
             {
-                tracing::warn!(%error, "cannot go on to replace the certificate authority; trying again");
+                tracing::warn!(%error, "cannot continue to replace the certificate authority; trying again");
             }
         }
     }

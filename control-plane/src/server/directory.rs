@@ -337,7 +337,7 @@ impl ServerDirectory {
             subject_alt_names: config.subject_alt_names.clone(),
             installation: String::new(),
         };
-        let joined = join_in_place_of(params, replaces.to_owned()).await?;
+        let joined = join_in_place_of(params, replaces.to_owned(), config.settings.to_data()).await?;
         let authority = CertificateAuthority::from_pem(&joined.ca_pem, &joined.ca_key_pem)?;
         let server_dir = Self {
             directory: config.data_dir.clone(),

@@ -71,10 +71,14 @@ impl Host<'_> {
             (EtcdCallers::Admins, MetricsReaders::Permitted)
         };
         let (services, direct) = store.etcd_service();
-        let router = etcd_router(services, self.server.readiness(), callers)
-            .merge(metrics_router(self.server.metrics(), readers));
+        let router = etcd_router(services, self.server.readiness(), callers).merge(metrics_router(
+            "/metrics",
+            self.server.store_metrics(),
+            readers,
+        ));
         let router = audited(router, self.server.recorder());
         tracing::info!(address = %listener.address(), insecure, "serving etcd's API");
+        let listener = listener.following(self.server.authorities.roots().clone());
         tasks.spawn(async move {
             let tls = (!insecure).then_some(self.tls);
             listener

@@ -15,8 +15,12 @@ use trireme_store::{
     offline::{OfflineError, ServerFiles},
 };
 
-use super::directory::{STORE_DIR, ServerDirectory, ServerDirectoryError, ServerIdentity};
+use super::{
+    directory::{STORE_DIR, ServerDirectory, ServerDirectoryError, ServerIdentity},
+    restored_state::restore_state,
+};
 use crate::{
+    backups::{BackupProblem, RestoreFrom, RestoredPoint},
     encryption::{
         ClusterKey, DATA_KEYS_PREFIX, RECOVERY_RECORD, RecoveryError, RecoveryKey, RecoveryRecord, SEALED_PREFIXES,
     },
@@ -27,8 +31,8 @@ use crate::{
 /// Parameters of a restore.
 #[derive(Debug, Clone)]
 pub struct Restore {
-    /// Backup file.
-    pub backup: PathBuf,
+    /// The backup and the point in time.
+    pub from: RestoreFrom,
     /// Data directory of the new server; must be empty or missing.
     pub data_dir: PathBuf,
     /// Name of the new server.
@@ -62,6 +66,9 @@ pub enum ForceNewClusterError {
         #[source]
         source: RestoreError,
     },
+    /// The backup or a log segment cannot be found or read.
+    #[error(transparent)]
+    Source(#[from] BackupProblem),
     /// The surviving server's data cannot be recovered.
     #[error("cannot recover {}", data_dir.display())]
     Recover {
@@ -121,10 +128,10 @@ pub enum ForceNewClusterError {
 ///
 /// # Errors
 /// [`ForceNewClusterError`] with the reason. Nothing is left behind.
-pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster), ForceNewClusterError> {
+pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster, RestoredPoint), ForceNewClusterError> {
     let environment = Environment::system();
     let Restore {
-        backup,
+        from,
         data_dir,
         name,
         keys,
@@ -146,8 +153,12 @@ pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster), 
     };
     let made = async {
         let store_dir = beside.join(STORE_DIR);
-        let restored = trireme_store::restore(&backup, &store_dir, &cluster_id, node, removed).await;
-        let (header, cluster) = restored.map_err(|source| ForceNewClusterError::Restore { file: backup, source })?;
+        let scratch = beside.join("fetched");
+        let (state, point) = restore_state(&from, keys.as_ref(), &store_dir, &scratch).await?;
+        remove(&scratch)?;
+        let restored = trireme_store::restore_aside(state, &cluster_id, node, removed).await;
+        let file = PathBuf::from(&point.backup);
+        let (header, cluster) = restored.map_err(|source| ForceNewClusterError::Restore { file, source })?;
         let old = old_keys(keys, &Sealed::read(&store_dir)?)?;
         let (authority, cluster_key) = match old {
             Some(old) if !new_authority => old,
@@ -168,7 +179,7 @@ pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster), 
         };
         ServerDirectory::make(beside.clone(), identity, (authority, cluster_key), &environment)?;
         put_in_place(&beside, &data_dir)?;
-        Ok((header, cluster))
+        Ok((header, cluster, point))
     };
     let made = made.await;
     if made.is_err() {
@@ -193,6 +204,18 @@ impl Sealed {
             has_data_keys: !state.keys(DATA_KEYS_PREFIX.as_bytes(), 1)?.is_empty(),
         })
     }
+}
+
+/// Returns the cluster key that belongs to a record; `None` without keys.
+pub(super) fn cluster_key_in(
+    record: &RecoveryRecord,
+    keys: Option<&OldKeys>,
+) -> Result<Option<ClusterKey>, ForceNewClusterError> {
+    let sealed = Sealed {
+        record: Some(record.clone()),
+        has_data_keys: false,
+    };
+    Ok(old_keys(keys.cloned(), &sealed)?.map(|(_, cluster_key)| cluster_key))
 }
 
 /// Returns the old cluster's certificate authority and key; `None` if the new cluster needs neither.

@@ -2,24 +2,27 @@
 
 mod admin_access;
 mod authority;
+mod cluster_settings;
 mod directory;
 mod etcd;
 #[cfg(feature = "faults")]
 mod faults;
 mod force_new_cluster;
 mod membership;
+mod metrics;
 mod quarantined;
+mod restored_state;
+mod upgrade;
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
-use futures::FutureExt;
-use tokio::task::JoinSet;
+use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
-use trireme_client::token::Token;
+use trireme_client::{Switcher, token::Token};
 use trireme_logic::{audit::AuditPolicy, network::settings::NetworkSettings};
 use trireme_proto::v1::{node_agent_server::NodeAgentServer, server_internal_server::ServerInternalServer};
-use trireme_store::{MemberNode, OpenError, Retention, Store, StoreConfig, Timings, kv::Kv};
+use trireme_store::{MemberNode, OpenError, Store, StoreConfig, Timings, kv::Kv};
 
 pub use admin_access::new_admin_kubeconfig;
 pub(crate) use directory::STORE_DIR;
@@ -28,6 +31,7 @@ pub use etcd::EtcdListen;
 #[cfg(feature = "faults")]
 pub use faults::FaultOptions;
 pub use force_new_cluster::{ForceNewClusterError, OldKeys, Restore, inspect, recover, restore};
+pub use restored_state::read_backup;
 #[cfg(feature = "faults")]
 pub use trireme_store::Planted;
 
@@ -35,10 +39,13 @@ use crate::{
     aggregation::AggregatedServers,
     audit::AuditLog,
     auth::{AuthenticationConfig, Authenticators},
+    backups::BackupKeeper,
     encryption::{self, AuthorityRotations, ClusterKey, DataKeys, EncryptedKv, Recovery},
     environment::Environment,
-    handlers::{AccountTokens, EndpointConnector, HeldCertificates, KeysService, cluster::ClusterService},
-    leader::{self, LeaderSettings, LoopContext},
+    handlers::{
+        AccountTokens, DrillService, EndpointConnector, HeldCertificates, KeysService, cluster::ClusterService,
+    },
+    leader::{self, LeaderMetrics, LeaderSettings, LoopContext},
     limits::{NODE_MESSAGE_MAX_BYTES, READINESS_LAG},
     nodes::{
         NodeTunnel, ResourceMetricsReader, WorldNodeObjects, forwarding,
@@ -48,19 +55,26 @@ use crate::{
         sessions::NodeSessions,
         usage::{self, UsageReports},
     },
-    peers::{Connector, ServerList, ServerPeers},
+    page::{ConnectionExplainer, PageService},
+    peers::{Connector, Partition, ServerList, ServerPeers},
     pki::{
         Authorities, CertificateSource, IssuedCertificates, PkiError, TlsError, TokenKeyError, TokenKeys, TokenStore,
         server_config_with,
     },
+    recent_log::RecentLog,
     registry::{Registry, world_cache::WorldCache},
+    settings::ClusterSettings,
     transport::{
-        AllowedClients, BoundListener, ListenError, MetricsReaders, MetricsSource, Readiness, Recorder, RestService,
-        api_router, audited,
-        grpc::{internal::ServerInternalService, node::NodeAgentService, resources::ResourcesService},
-        identified, metrics_router, peer_router,
+        AllowedClients, BoundListener, ListenError, Readiness, Recorder, RequestMetrics, RestService, api_router,
+        audited,
+        grpc::{
+            backups::BackupsService, internal::ServerInternalService, node::NodeAgentService,
+            resources::ResourcesService,
+        },
+        identified, page_router, peer_router, recent_log_router, stop_profile,
     },
 };
+use cluster_settings::SettingsFollower;
 use directory::ServerDirectory;
 
 /// Directory of the audit files, in the data directory.
@@ -87,18 +101,22 @@ pub struct ServerConfig {
     pub subject_alt_names: Vec<String>,
     /// Timeouts of Raft.
     pub timings: Timings,
-    /// Extent of the history.
-    pub retention: Retention,
-    /// Seconds for which pods stay on an unready node, unless they specify their own toleration.
-    pub default_toleration_seconds: i64,
+    /// Settings for a cluster that has none yet. A server with other values than the cluster's cannot join.
+    pub settings: ClusterSettings,
+    /// Newest lines of this program's log, which `/debug/log` serves.
+    pub recent_log: Arc<RecentLog>,
     /// Settings of the scheduler and the controllers, which run while this server leads.
     pub leader: LeaderSettings,
     /// Network settings of a new cluster. They have no effect on an existing one.
     pub network: NetworkSettings,
-    /// Decides which requests are recorded.
-    pub audit_policy: AuditPolicy,
+    /// Decides which requests are recorded. A policy that is sent later takes effect at once.
+    pub audit_policy: watch::Sender<AuditPolicy>,
     /// Ways to identify callers besides the cluster's own.
     pub authentication: AuthenticationConfig,
+    /// Explains connections for the web page. Without it the page cannot.
+    pub explain_connection: Option<ConnectionExplainer>,
+    /// Takes the orders of upgrades. The server ends when it is told to leave.
+    pub switcher: Arc<Switcher>,
     /// Faults to inject.
     #[cfg(feature = "faults")]
     pub faults: FaultOptions,
@@ -193,6 +211,8 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     let mut tasks = JoinSet::new();
 
     let peer_listener = on_consensus(&store, BoundListener::bind(config.peer_listen)).await?;
+    let peer_listener = peer_listener.following(authorities.roots().clone());
+    let peer_listener = peer_listener.stopped_by(connector.partition());
     let listener_tls = || server_config_with(certificates.clone(), authorities.roots().clone());
     let peer_tls = listener_tls()?;
     let peer_routes = peer_router(store.peer_service());
@@ -202,7 +222,7 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
         .spawn(peer_listener.serve(peer_tls, peer_routes, AllowedClients::ServersOnly, stop_peer));
 
     let audit_dir = config.data_dir.join(AUDIT_DIR);
-    let audit = AuditLog::new(&audit_dir, config.audit_policy.clone(), environment.clone());
+    let audit = AuditLog::new(&audit_dir, config.audit_policy.borrow().clone(), environment.clone());
     let authenticators = Authenticators::new(config.authentication.clone())?;
     let server = Server::assemble(
         &server_dir,
@@ -212,16 +232,28 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
         (audit, authenticators.clone()),
         environment.clone(),
     )?;
-    server
-        .registry
-        .set_default_toleration(config.default_toleration_seconds);
     server.registry.set_initial_network(config.network.clone());
+    let upgrader = upgrade::spawn(&mut tasks, &server_dir, &server, config.switcher.clone());
     let api_tls = listener_tls()?;
-    let metrics = metrics_router(server.metrics(), MetricsReaders::Permitted);
-    let router = api_router(server.routes(&server_dir), &server.readiness(), server.rest())
-        .merge(identified(metrics, server.tokens.clone()));
+    let metrics = server.metrics_routes();
+    let cluster = server.cluster(&server_dir);
+    let page = page_router(server.page(cluster.clone(), &config), server.tokens.clone());
+    let router = api_router(
+        server
+            .routes(&server_dir, cluster, config.switcher.clone())
+            .add_service(upgrader.into_server()),
+        &server.readiness(),
+        server.rest(),
+    )
+    .merge(page)
+    .merge(identified(metrics, server.tokens.clone()));
+    let recent_log = recent_log_router(config.recent_log.clone());
+    let router = router.merge(identified(recent_log, server.tokens.clone()));
     let router = audited(router, server.recorder());
-    let stop_api = stop.child_token();
+    let stop_clients = stop.child_token();
+    let stop_api = stop_clients.child_token();
+    let api_listener = api_listener.following(authorities.roots().clone());
+    let api_listener = api_listener.stopped_by(server.partition.clone());
     tasks.spawn(async move {
         api_listener
             .serve(api_tls, router, AllowedClients::Anyone, stop_api)
@@ -233,8 +265,8 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
         advertise_host: &config.advertise_host,
         tls: listener_tls()?,
     };
-    etcd_host.spawn(&mut tasks, etcd_listener, stop.child_token());
-    server.spawn_loops(&mut tasks, &config.leader);
+    etcd_host.spawn(&mut tasks, etcd_listener, stop_clients.child_token());
+    server.spawn_loops(&mut tasks, &config);
     if let Some(file) = config.authentication.file.clone() {
         tasks.spawn(async move {
             authenticators.follow(&file).await;
@@ -253,6 +285,12 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
 
     let outcome = tokio::select! {
         () = shutdown.cancelled() => Ok(()),
+        () = config.switcher.leaving() => {
+            // Clients go to other servers, while their open requests still have the store.
+            stop_clients.cancel();
+            upgrade::drain(&server).await;
+            Ok(())
+        }
         Some(ended) = tasks.join_next() => match ended {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(error),
@@ -265,6 +303,7 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     server.audit.flush().await;
     let quarantine = store.quarantined();
     store.shutdown().await;
+    stop_profile().await;
     match quarantine {
         Some(cause) if !shutdown.is_cancelled() => {
             // The quarantine caused all other failures.
@@ -292,7 +331,7 @@ async fn open_store(
     };
     let mut store_config = StoreConfig::new(server_dir.store_dir(), &identity.cluster_id, identity.server_id, node);
     store_config.timings = config.timings;
-    store_config.retention = config.retention;
+    store_config.retention = config.settings.retention();
     #[cfg(feature = "faults")]
     config.faults.choose(&mut store_config);
     if identity.founder {
@@ -325,6 +364,7 @@ pub(crate) struct Server {
     kv: Arc<dyn Kv>,
     data_keys: Arc<DataKeys>,
     recovery: Arc<Recovery>,
+    backups: Arc<BackupKeeper>,
     authorities: Arc<Authorities>,
     rotations: Arc<AuthorityRotations>,
     held_certificates: Arc<HeldCertificates>,
@@ -337,11 +377,14 @@ pub(crate) struct Server {
     network: Arc<NetworkFeed>,
     sessions: Arc<NodeSessions>,
     peers: Arc<ServerPeers>,
+    partition: Arc<Partition>,
     tunnel: Arc<NodeTunnel>,
     token_keys: Arc<TokenKeys>,
     tokens: Arc<AccountTokens>,
     audit: Arc<AuditLog>,
     aggregated: Arc<AggregatedServers>,
+    requests: Arc<RequestMetrics>,
+    leader_metrics: Arc<LeaderMetrics>,
 }
 
 impl Server {
@@ -361,6 +404,14 @@ impl Server {
             server_dir.cluster_key.clone(),
             environment.clone(),
         );
+        let recovery = Arc::new(recovery);
+        let backups = BackupKeeper::new(
+            store.clone(),
+            recovery.clone(),
+            (&server_dir.identity.cluster_id, &server_dir.identity.name),
+            server_dir.directory(),
+            environment.clone(),
+        );
         let rotations = AuthorityRotations::new(store.clone(), server_dir.cluster_key.clone(), environment.clone());
         let cluster_secret = server_dir.cluster_key.to_text();
         let secrets = [server_dir.authority.key_pem(), &cluster_secret];
@@ -369,6 +420,7 @@ impl Server {
             // The authority was replaced, or is being replaced.
             token_keys.seal_with_last();
         }
+        let partition = connector.partition();
         let peers = Arc::new(ServerPeers::new(store.clone(), connector));
         let sessions = Arc::new(NodeSessions::default());
         let (registry, world) = (Registry::start(kv.clone(), environment.clone()), WorldCache::new());
@@ -399,7 +451,8 @@ impl Server {
         Ok(Self {
             registry,
             data_keys,
-            recovery: Arc::new(recovery),
+            recovery,
+            backups,
             authorities,
             rotations: Arc::new(rotations),
             aggregated,
@@ -413,25 +466,22 @@ impl Server {
             world,
             heartbeats: Arc::new(Heartbeats::default()),
             leader_contact: Arc::default(),
+            requests: Arc::default(),
+            leader_metrics: Arc::default(),
             network: NetworkFeed::new(),
             tunnel,
             store,
             kv,
             sessions,
             peers,
+            partition,
             audit,
         })
     }
 
-    fn routes(&self, server_dir: &ServerDirectory) -> Routes {
+    fn cluster(&self, server_dir: &ServerDirectory) -> Arc<ClusterService> {
         let environment = self.registry.environment().clone();
-        let resources = ResourcesService::new(
-            self.registry.clone(),
-            self.tunnel.clone(),
-            self.resource_metrics.clone(),
-            self.tokens.clone(),
-        );
-        let cluster = ClusterService {
+        Arc::new(ClusterService {
             cluster_id: server_dir.identity.cluster_id.clone(),
             control: self.store.clone(),
             peers: self.peers.clone(),
@@ -439,12 +489,34 @@ impl Server {
             tokens: TokenStore::new(self.kv.clone(), environment.clone(), self.authorities.clone()),
             token_keys: self.token_keys.clone(),
             recovery: self.recovery.clone(),
+            backups: self.backups.records(),
             issued: self.issued_certificates.clone(),
             registry: self.registry.clone(),
             world: self.world.clone(),
             audit: self.audit.clone(),
-            environment: environment.clone(),
-        };
+            environment,
+        })
+    }
+
+    fn page(&self, cluster: Arc<ClusterService>, config: &ServerConfig) -> Arc<PageService> {
+        let readiness = self.readiness();
+        let is_current = Box::new(move || readiness().is_ok());
+        PageService::new(
+            cluster,
+            self.resource_metrics.clone(),
+            is_current,
+            config.explain_connection,
+        )
+    }
+
+    fn routes(&self, server_dir: &ServerDirectory, cluster: Arc<ClusterService>, switcher: Arc<Switcher>) -> Routes {
+        let environment = self.registry.environment().clone();
+        let resources = ResourcesService::new(
+            self.registry.clone(),
+            self.tunnel.clone(),
+            self.resource_metrics.clone(),
+            self.tokens.clone(),
+        );
         let keys = KeysService {
             data_keys: self.data_keys.clone(),
             recovery: self.recovery.clone(),
@@ -481,9 +553,12 @@ impl Server {
             audit: self.audit.clone(),
             certificates: self.held_certificates.clone(),
         };
+        let drills = DrillService::new(self.store.clone(), cluster.clone(), self.partition.clone(), switcher);
         Routes::new(resources.into_server())
             .add_service(cluster.into_server())
             .add_service(keys.into_server())
+            .add_service(BackupsService(self.backups.clone()).into_server())
+            .add_service(drills.into_server())
             .add_service(NodeAgentServer::new(nodes).max_decoding_message_size(NODE_MESSAGE_MAX_BYTES))
             .add_service(ServerInternalServer::new(internal))
     }
@@ -504,6 +579,7 @@ impl Server {
         Arc::new(Recorder {
             log: self.audit.clone(),
             authorizer: self.world.authorizer().clone(),
+            requests: self.requests.clone(),
             environment: self.registry.environment().clone(),
         })
     }
@@ -529,23 +605,20 @@ impl Server {
         })
     }
 
-    /// Returns the source of the metrics page.
-    fn metrics(&self) -> MetricsSource {
-        let (store, audit, registry) = (self.store.clone(), self.audit.clone(), self.registry.clone());
-        Arc::new(move || {
-            let (store, audit, registry) = (store.clone(), audit.clone(), registry.clone());
-            let page = async move {
-                let mut page = store.metrics().await;
-                let help = "Audit records that were lost because the disk was too slow or full.";
-                page.count("trireme_audit_records_dropped_total", help, audit.dropped());
-                registry.webhook_client().collect(&mut page);
-                page
-            };
-            page.boxed()
-        })
-    }
-
-    fn spawn_loops(&self, tasks: &mut JoinSet<Result<(), ServerError>>, settings: &LeaderSettings) {
+    fn spawn_loops(&self, tasks: &mut JoinSet<Result<(), ServerError>>, config: &ServerConfig) {
+        let (controllers, selection) = watch::channel(None);
+        let follower = SettingsFollower {
+            store: self.store.clone(),
+            registry: self.registry.clone(),
+            flags: config.settings.clone(),
+            controllers,
+        };
+        tasks.spawn(async move { match follower.run().await {} });
+        let (audit, policies) = (self.audit.clone(), config.audit_policy.clone());
+        tasks.spawn(async move {
+            audit.follow_policy(&policies).await;
+            Ok(())
+        });
         let (world, kv) = (self.world.clone(), self.kv.clone());
         tasks.spawn(async move {
             let Err(error) = world.follow(kv).await;
@@ -564,6 +637,8 @@ impl Server {
             aggregated.follow(kinds).await;
             Ok(())
         });
+        let reporting = self.registry.clone().report_converters(self.world.clone());
+        tasks.spawn(async move { match reporting.await {} });
         let (network, world) = (self.network.clone(), self.world.clone());
         tasks.spawn(async move {
             network.follow(world).await;
@@ -571,21 +646,27 @@ impl Server {
         });
         let (registry, world, heartbeats) = (self.registry.clone(), self.world.clone(), self.heartbeats.clone());
         let (leadership, peers, usage) = (self.store.leadership(), self.peers.clone(), self.usage.clone());
-        let (settings, authorities) = (settings.clone(), self.authorities.clone());
+        let (settings, authorities) = (config.leader.clone(), self.authorities.clone());
         let (token_keys, aggregated) = (self.token_keys.clone(), self.aggregated.clone());
+        let metrics = self.leader_metrics.clone();
         tasks.spawn(async move {
-            leader::run(leadership, |leadership| {
+            leader::run(leadership, selection, |leadership, controllers| {
                 LoopContext::begin(
                     registry.clone(),
                     world.clone(),
-                    (heartbeats.clone(), usage.clone()),
+                    (heartbeats.clone(), usage.clone(), metrics.clone()),
                     (peers.clone(), aggregated.clone()),
                     leadership,
-                    settings.clone(),
+                    (&settings, controllers),
                     (authorities.clone(), token_keys.clone()),
                 )
             })
             .await;
+            Ok(())
+        });
+        let backups = self.backups.clone();
+        tasks.spawn(async move {
+            backups.run().await;
             Ok(())
         });
         let (data_keys, recovery) = (self.data_keys.clone(), self.recovery.clone());

@@ -1,4 +1,4 @@
-//! Records requests in the audit log, and names the flow schema and the priority level of each in its response.
+//! Records requests in the audit log and in the metrics, and names the flow schema and the priority level of each in its response.
 //!
 //! The layer is around all others, so that requests without valid credentials are recorded, too.
 
@@ -16,10 +16,17 @@ use axum::{
 };
 use http::{HeaderName, HeaderValue, Method, Uri, header};
 use jiff::Timestamp;
+use tokio::time::Instant;
 use tonic::Code;
 use trireme_logic::audit::{AuditStage, Target};
 
-use super::{held_body::HeldBody, request_span::id_of, rest, routes::is_grpc};
+use super::{
+    held_body::HeldBody,
+    request_metrics::{ABANDONED, EndedRequest, RequestMetrics},
+    request_span::id_of,
+    rest,
+    routes::is_grpc,
+};
 use crate::{
     audit::{AuditLog, Served, verb_of},
     auth::{Authorizer, Peer, RequestNotes, Subresource, Verb},
@@ -30,17 +37,17 @@ use crate::{
 const FLOW_SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 const PRIORITY_LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
 
-/// Code of a request whose client did not wait for the response.
-const ABANDONED: u16 = 499;
+/// Beginning of the content types of a server-side apply.
+const APPLY: &[u8] = b"application/apply-patch";
 
 /// Records the requests of a router.
 pub(crate) struct Recorder {
-    /// The log.
     pub(crate) log: Arc<AuditLog>,
     /// Permissions and priorities of all users.
     pub(crate) authorizer: Arc<Authorizer>,
     /// The clock and the random source.
     pub(crate) environment: Environment,
+    pub(crate) requests: Arc<RequestMetrics>,
 }
 
 /// Records the requests of a router.
@@ -49,6 +56,7 @@ pub(crate) fn audited(router: Router, recorder: Arc<Recorder>) -> Router {
 }
 
 async fn observe(State(recorder): State<Arc<Recorder>>, mut request: Request, next: Next) -> Response {
+    let _unanswered = recorder.requests.unanswered.token();
     let mut current = CurrentRequest::begin(recorder, &mut request);
     let mut response = next.run(request).await;
     current.outcome = Outcome::of(&response, current.is_grpc);
@@ -72,7 +80,11 @@ struct CurrentRequest {
     user_agent: Option<HeaderValue>,
     source: IpAddr,
     received: Timestamp,
+    began: Instant,
     is_grpc: bool,
+    is_apply: bool,
+    /// Expiry of the client's certificate in seconds since 1970, if the metrics count it.
+    certificate_end_seconds: Option<i64>,
     outcome: Outcome,
 }
 
@@ -86,9 +98,10 @@ struct Outcome {
 impl CurrentRequest {
     fn begin(recorder: Arc<Recorder>, request: &mut Request) -> Self {
         let id = id_of(request.headers(), &recorder.environment);
-        let notes = RequestNotes::new(id, Some(recorder.log.policy()));
+        let notes = RequestNotes::new(id, Some(&recorder.log.policy()));
         request.extensions_mut().insert(notes.clone());
         let peer = request.extensions().get::<Peer>();
+        let content_type = request.headers().get(header::CONTENT_TYPE);
         Self {
             notes,
             method: request.method().clone(),
@@ -96,7 +109,10 @@ impl CurrentRequest {
             user_agent: request.headers().get(header::USER_AGENT).cloned(),
             source: peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.address().ip()),
             received: recorder.environment.timestamp(),
+            began: Instant::now(),
             is_grpc: is_grpc(request.headers()),
+            is_apply: content_type.is_some_and(|value| value.as_bytes().starts_with(APPLY)),
+            certificate_end_seconds: peer.and_then(Peer::watched_end_seconds),
             outcome: Outcome {
                 code: ABANDONED,
                 reason: String::new(),
@@ -135,6 +151,25 @@ impl CurrentRequest {
         }
     }
 
+    /// Counts the request, unless it is one of Trireme's own calls: these have no counterpart in Kubernetes' metrics.
+    fn count(&self) {
+        let info = self.notes.request().map(|request| &**request);
+        if self.is_grpc && info.is_none() {
+            return;
+        }
+        let (end, query) = (self.certificate_end_seconds, self.uri.query().unwrap_or_default());
+        self.recorder.requests.observe(&EndedRequest {
+            method: &self.method,
+            info,
+            is_permitted: self.notes.is_allowed(),
+            is_apply: self.is_apply,
+            is_dry_run: query.split('&').any(|parameter| parameter == "dryRun=All"),
+            code: self.outcome.code,
+            duration: (!self.is_long()).then(|| self.began.elapsed()),
+            certificate_left_seconds: end.map(|end| u64::try_from(end - self.received.as_second()).unwrap_or(0)),
+        });
+    }
+
     fn record(&self, stage: AuditStage) {
         if self.notes.request().is_none()
             && !self.is_grpc
@@ -163,6 +198,7 @@ impl CurrentRequest {
 impl Drop for CurrentRequest {
     fn drop(&mut self) {
         self.record(AuditStage::ResponseComplete);
+        self.count();
     }
 }
 

@@ -1,4 +1,5 @@
-//! Identifies the caller of each request: by the connection's certificate, else by a bearer token.
+//! Identifies the caller of each request: by the connection's certificate, else by a bearer token, else by the session of the
+//! web page.
 //!
 //! A caller can act as another user with the headers `Impersonate-User`, `-Group`, `-Uid` and `-Extra-*`, if it may
 //! `impersonate` each of them. A wrong token or header is refused, and never treated as if it were missing.
@@ -10,7 +11,7 @@ use axum::{
     middleware::Next,
     response::Response,
 };
-use http::{Extensions, HeaderMap, header};
+use http::{Extensions, HeaderMap, Uri, header};
 use percent_encoding::percent_decode_str;
 use trireme_logic::{
     account_tokens::{AUTHENTICATED, account_of_user, groups_of},
@@ -20,15 +21,17 @@ use trireme_logic::{
 use trireme_proto::api::authentication::v1::{ExtraValue, UserInfo};
 
 use super::{
+    browser,
+    page::cookie,
     rest,
     routes::{is_grpc, refuse},
     websocket_token,
 };
 use crate::{
-    auth::{Identity, RequestNotes, Role, roles_admitted},
+    auth::{Identity, RequestNotes, Role, permitted_roles},
     handlers::AccountTokens,
     status::ApiError,
-    trace::record,
+    trace::{follow_parent_if, record},
 };
 
 const USER: &str = "impersonate-user";
@@ -49,20 +52,26 @@ pub(super) async fn authenticate(
     mut request: Request,
     next: Next,
 ) -> Response {
-    match identify(&tokens, request.uri().path(), request.headers(), request.extensions()).await {
+    match identify(&tokens, request.uri(), request.headers(), request.extensions()).await {
         Ok(Some(identity)) => drop(request.extensions_mut().insert(identity)),
         Ok(None) => {}
         Err(error) if is_grpc(request.headers()) => return refuse(&request, error),
         Err(error) => return rest::refuse(request, &error),
     }
+    let needs_sandbox = browser::needs_sandbox(request.headers());
     websocket_token::remove_tokens(request.headers_mut());
-    next.run(request).await
+    cookie::remove(request.headers_mut());
+    let mut response = next.run(request).await;
+    if needs_sandbox {
+        browser::sandbox(response.headers_mut());
+    }
+    response
 }
 
 /// Returns `None` for a certificate that names no known identity. Probes are open to its holder, too.
-async fn identify(
+pub(super) async fn identify(
     tokens: &Arc<AccountTokens>,
-    path: &str,
+    uri: &Uri,
     headers: &HeaderMap,
     connection: &Extensions,
 ) -> Result<Option<Identity>, ApiError> {
@@ -74,17 +83,28 @@ async fn identify(
     let notes = connection.get::<Arc<RequestNotes>>().cloned();
     let own = own.clone().noted_in(notes);
     let mut identity = own.authorized_by(tokens.authorizer().clone());
+    let named_token = match identity.role() {
+        Role::Anonymous => match bearer_token(headers)? {
+            Some(token) => Some(Cow::Borrowed(token)),
+            None => websocket_token::token(headers)?.map(Cow::Owned),
+        },
+        Role::Admin | Role::Server | Role::Node | Role::User | Role::System => None,
+    };
+    // A site that names a token has it anyway. A browser adds certificates and cookies by itself.
+    if named_token.is_none() {
+        browser::require_own_origin(uri, headers)?;
+    }
     match identity.role() {
         Role::Anonymous => {
-            let token = match bearer_token(headers)? {
-                Some(token) => Some(Cow::Borrowed(token)),
-                None => websocket_token::token(headers)?.map(Cow::Owned),
+            let token = match named_token {
+                Some(token) => Some(token),
+                None => cookie::token(headers)?.map(Cow::Owned),
             };
             if let Some(token) = token {
                 let (user, credentials) = tokens.authenticate(&token).await?;
                 identity = identity.acting_as(user).proven_by(credentials);
             } else {
-                require_open_path(tokens.authenticators().active().anonymous(), path)?;
+                require_open_path(tokens.authenticators().active().anonymous(), uri.path())?;
             }
         }
         // A connection can outlive its certificate.
@@ -94,13 +114,17 @@ async fn identify(
         _ => {}
     }
     record("user", || identity.user());
+    follow_parent_if(|| identity.require_path("get", "/metrics").is_ok());
     identity.note(|notes| notes.set_user(identity.shared_user_info()));
     let Some(wanted) = wanted_user(headers)? else {
         return Ok(Some(identity));
     };
     require_impersonation(&identity, &wanted)?;
     tracing::debug!(user = identity.user(), acts_as = wanted.user.username, "impersonation");
-    let identity = identity.acting_as(wanted.user);
+    let (other, credentials) = (identity.acting_as(wanted.user.clone()), identity.credentials().clone());
+    // A long request also ends when the caller may no longer act as the user.
+    let identity =
+        other.proven_by(credentials.provided_that(move || require_impersonation(&identity, &wanted).is_ok()));
     record("acts_as", || identity.user());
     identity.note(|notes| notes.set_acts_as(identity.shared_user_info()));
     Ok(Some(identity))
@@ -109,7 +133,7 @@ async fn identify(
 /// Refuses a caller without credentials where the configuration asks for some. Calls such as `Join` bring their own, and have a
 /// table of roles.
 fn require_open_path(anonymous: &AnonymousAccess, path: &str) -> Result<(), ApiError> {
-    if anonymous.admits(path) || !roles_admitted(path).is_empty() {
+    if anonymous.allows(path) || !permitted_roles(path).is_empty() {
         return Ok(());
     }
     Err(ApiError::unauthorized("this path needs credentials"))

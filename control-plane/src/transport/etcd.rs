@@ -145,6 +145,35 @@ mod tests {
     use tower::ServiceExt;
 
     use super::*;
+    use crate::pki::Subject;
+
+    #[tokio::test]
+    async fn only_administrators_are_served() {
+        let person = Subject::User {
+            name: "ann".into(),
+            groups: vec!["devs".into()],
+        };
+        for (subject, refusal) in [
+            (Some(Subject::Admin), None),
+            (Some(Subject::Server("s1".into())), Some("7")),
+            (Some(Subject::Node("n1".into())), Some("7")),
+            (Some(person), Some("7")),
+            (None, Some("16")),
+        ] {
+            let readiness: Readiness = Arc::new(|| Ok(()));
+            let router = etcd_router(Routes::default(), readiness, EtcdCallers::Admins);
+            let request = http::Request::post("http://127.0.0.1:2379/grpc.health.v1.Health/Check")
+                .version(Version::HTTP_2)
+                .header(header::CONTENT_TYPE, "application/grpc")
+                .header("impersonate-user", "trireme-admin")
+                .header("impersonate-group", "system:masters")
+                .extension(Peer::for_tests(subject.clone()))
+                .body(Body::from(vec![0; 5]));
+            let answer = router.oneshot(request.expect("a request")).await.expect("an answer");
+            let status = answer.headers().get("grpc-status");
+            assert_eq!(status.and_then(|code| code.to_str().ok()), refusal, "{subject:?}");
+        }
+    }
 
     /// Returns the status of a call of the health service, which needs no store.
     async fn status(version: Version, content_type: Option<&str>) -> StatusCode {

@@ -11,6 +11,8 @@ use tokio::io::AsyncWriteExt;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+use crate::{auth::PermissionEnd, limits::PERMISSION_END_GRACE};
+
 /// Connection after its handover.
 pub(super) type Taken = TokioIo<Upgraded>;
 
@@ -39,9 +41,13 @@ impl Handover {
         }))
     }
 
-    /// Serves a session on the connection once the response is sent, in a task of its own.
-    pub(super) fn serve<F>(&self, upgrade: OnUpgrade, session: impl FnOnce(Taken) -> F + Send + 'static)
-    where
+    /// Serves a session on the connection once the response is sent, in a task of its own, until `end` at the latest.
+    pub(super) fn serve<F>(
+        &self,
+        upgrade: OnUpgrade,
+        end: PermissionEnd,
+        session: impl FnOnce(Taken) -> F + Send + 'static,
+    ) where
         F: Future<Output = ()> + Send + 'static,
     {
         let shared = self.0.clone();
@@ -57,7 +63,13 @@ impl Handover {
             if connection.flush().await.is_err() {
                 return;
             }
+            let refused = async {
+                let error = end.reached().await;
+                tokio::time::sleep(PERMISSION_END_GRACE).await;
+                error
+            };
             tokio::select! {
+                error = refused => tracing::info!(%error, "closed connection: the permission has ended"),
                 () = session(connection) => {}
                 () = shared.shutdown.cancelled() => {}
             }

@@ -2,15 +2,17 @@
 //!
 //! Every quantity that a client controls has a limit here (invariant I9).
 
-use std::{convert::Infallible, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{convert::Infallible, future::pending, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use axum::body::Body;
+use futures::FutureExt;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
+use rustls_pki_types::UnixTime;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -32,8 +34,10 @@ use super::{
     held_body::HeldBody,
 };
 use crate::{
-    auth::{Peer, Role},
+    auth::{Credentials, Peer, Role},
     limits,
+    peers::{Partition, PartitionedStream},
+    pki::TrustedRoots,
 };
 
 /// Clients that may connect to a port.
@@ -100,12 +104,18 @@ pub(crate) struct BoundListener {
     tcp: TcpListener,
     address: SocketAddr,
     bounds: Bounds,
+    /// Authorities of the port's TLS, if they can be replaced.
+    roots: Option<Arc<TrustedRoots>>,
+    /// Switch that stops the connections of other servers.
+    partition: Option<Arc<Partition>>,
 }
 
 /// State that all connections of a port share.
 struct Shared {
     /// `None` for a port without TLS.
     acceptor: Option<TlsAcceptor>,
+    roots: Option<Arc<TrustedRoots>>,
+    partition: Option<Arc<Partition>>,
     router: axum::Router,
     allowed: AllowedClients,
     /// Fast path in front of the router.
@@ -139,7 +149,27 @@ impl BoundListener {
         };
         let address = tcp.local_addr().map_err(failed)?;
         let bounds = Bounds::default();
-        Ok(Self { tcp, address, bounds })
+        Ok(Self {
+            tcp,
+            address,
+            bounds,
+            roots: None,
+            partition: None,
+        })
+    }
+
+    /// Closes the connections of clients whose authority `roots` drop.
+    #[must_use]
+    pub(crate) fn following(mut self, roots: Arc<TrustedRoots>) -> Self {
+        self.roots = Some(roots);
+        self
+    }
+
+    /// Stops the connections of other servers while `partition` is active.
+    #[must_use]
+    pub(crate) fn stopped_by(mut self, partition: Arc<Partition>) -> Self {
+        self.partition = Some(partition);
+        self
     }
 
     /// Sets other limits.
@@ -191,6 +221,8 @@ impl BoundListener {
     ) {
         let shared = Arc::new(Shared {
             acceptor,
+            roots: self.roots.clone(),
+            partition: self.partition.clone(),
             // Convert the router once, instead of in each clone.
             router: router.with_state(()),
             allowed,
@@ -263,8 +295,9 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, address: Socke
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, %address, "cannot set TCP_NODELAY");
     }
+    let closing = shared.shutdown.child_token();
     let Some(acceptor) = &shared.acceptor else {
-        return serve_http(&shared, stream, Peer::authenticate(None, address), address).await;
+        return serve_http(&shared, stream, Peer::authenticate(None, address), &closing).await;
     };
     let handshake = tokio::time::timeout(shared.bounds.handshake, acceptor.accept(stream));
     let stream = tokio::select! {
@@ -276,25 +309,58 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, address: Socke
             Err(_) => return tracing::debug!(%address, "TLS handshake timed out"),
         },
     };
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let peer = Peer::authenticate(certificate, address);
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    let mut distrust = pin!(async {
+        match (&shared.roots, chain.split_first()) {
+            (Some(roots), Some((own, intermediates))) => roots.distrust(own, intermediates).await,
+            _ => pending().await,
+        }
+    });
+    if distrust.as_mut().now_or_never().is_some() {
+        return tracing::debug!(%address, "refused connection: the client certificate is not trusted any more");
+    }
+    let peer = Peer::authenticate(chain.first(), address);
     if shared.allowed == AllowedClients::ServersOnly
         && !peer.identity().is_ok_and(|identity| identity.role() == Role::Server)
     {
         return tracing::warn!(%address, identity = ?peer.identity().ok(), "refused connection: the client is not a server");
     }
-    serve_http(&shared, stream, peer, address).await;
+    // People learn with each request that their certificate has expired. Nodes and servers connect again with their new one. The
+    // port of etcd's API has a fast path without checks.
+    let credentials = match (shared.allowed, peer.identity()) {
+        (AllowedClients::EtcdClients, Ok(identity)) => identity.credentials().clone(),
+        (_, Ok(identity)) if matches!(identity.role(), Role::Node | Role::Server) => identity.credentials().clone(),
+        _ => Credentials::default(),
+    };
+    let now = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
+    let is_server = peer.identity().is_ok_and(|identity| identity.role() == Role::Server);
+    let stream = PartitionedStream::new(stream, shared.partition.clone().filter(|_| is_server));
+    let served = pin!(serve_http(&shared, stream, peer, &closing));
+    let mut served = pin!(credentials.while_valid(now, served));
+    let outcome = tokio::select! {
+        biased;
+        () = distrust => {
+            tracing::info!(%address, "closing connection: the client certificate is not trusted any more");
+            closing.cancel();
+            served.await
+        }
+        outcome = served.as_mut() => outcome,
+    };
+    if outcome.is_none() {
+        tracing::info!(%address, "closed connection: the client certificate has expired");
+    }
 }
 
+/// Serves a connection. After `closing`, its open requests have [`limits::SHUTDOWN_GRACE`] to end.
 async fn serve_http(
     shared: &Shared,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     peer: Peer,
-    address: SocketAddr,
+    closing: &CancellationToken,
 ) {
     match shared.allowed {
-        AllowedClients::EtcdClients => serve_requests(shared, Lenient::new(stream), peer, address).await,
-        AllowedClients::Anyone | AllowedClients::ServersOnly => serve_requests(shared, stream, peer, address).await,
+        AllowedClients::EtcdClients => serve_requests(shared, Lenient::new(stream), peer, closing).await,
+        AllowedClients::Anyone | AllowedClients::ServersOnly => serve_requests(shared, stream, peer, closing).await,
     }
 }
 
@@ -324,15 +390,15 @@ async fn serve_requests(
     shared: &Shared,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     peer: Peer,
-    address: SocketAddr,
+    closing: &CancellationToken,
 ) {
-    let router = shared.router.clone();
+    let (router, address) = (shared.router.clone(), peer.address());
     let direct = shared.direct.as_ref().and_then(|direct| direct.for_peer(&peer));
     let stalled = CancellationToken::new();
     let on_stall = stalled.clone();
     let bounds = shared.bounds;
     let activity = Activity::default();
-    let handover = Handover::new(shared.shutdown.clone());
+    let handover = Handover::new(closing.clone());
     let offered = handover.clone();
     let budgets = Budgets([Budget::new(bounds.connection_bytes), shared.unfinished.clone()]);
     let requests = activity.clone();
@@ -363,7 +429,7 @@ async fn serve_requests(
     let several_open = || shared.allowed != AllowedClients::ServersOnly && activity.open() > 1;
     let over = async {
         tokio::select! {
-            () = shared.shutdown.cancelled() => {}
+            () = closing.cancelled() => {}
             () = activity.ceases(bounds.first_request, bounds.idle) => {}
         }
     };

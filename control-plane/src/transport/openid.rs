@@ -20,7 +20,6 @@ const KEYS: &str = "/openid/v1/jwks";
 /// for a key that they do not know.
 const CACHE_CONTROL: &str = "public, max-age=3600";
 
-/// Creates the routes.
 pub(super) fn router(tokens: &Arc<AccountTokens>) -> Router {
     let mut router = Router::new();
     for path in [CONFIGURATION.to_owned(), format!("{CONFIGURATION}/")] {

@@ -17,14 +17,13 @@ use axum::{
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use hyper::body::{Frame, SizeHint};
-use tracing::Instrument;
 use trireme_store::request_id;
 
 use crate::{
     auth::RequestNotes,
     environment::Environment,
     limits,
-    trace::{TimedSpan, are_requests_traced},
+    trace::{OpenSpan, TimedSpan, are_requests_traced, sample_request},
 };
 
 const AUDIT_ID: HeaderName = HeaderName::from_static(request_id::HEADER);
@@ -35,8 +34,9 @@ pub(super) async fn trace_request(State(environment): State<Environment>, reques
         Some(notes) => notes.id().clone(),
         None => id_of(request.headers(), &environment),
     };
-    let mut response = if are_requests_traced() {
-        in_span(id.to_str().unwrap_or_default(), request, next).await
+    let sampled = sample_request(request.headers());
+    let mut response = if sampled.is_some() || are_requests_traced() {
+        in_span(id.to_str().unwrap_or_default(), sampled, request, next).await
     } else {
         next.run(request).await
     };
@@ -44,11 +44,16 @@ pub(super) async fn trace_request(State(environment): State<Environment>, reques
     response
 }
 
-async fn in_span(id: &str, request: Request, next: Next) -> Response {
-    let span = TimedSpan::request(id, request.method(), request.uri().path());
+async fn in_span(id: &str, sampled: Option<Arc<OpenSpan>>, request: Request, next: Next) -> Response {
+    let span = TimedSpan::request(id, request.method(), request.uri().path(), sampled);
     let served = request_id::scope(Arc::from(id), next.run(request));
-    let response = served.instrument(span.span().clone()).await;
-    span.span().record("code", response.status().as_u16());
+    let response = span.run(served).await;
+    span.set("code", response.status().as_u16());
+    // A gRPC call that fails has the code 200, too.
+    let grpc_status = response.headers().get("grpc-status");
+    if let Some(status) = grpc_status.and_then(|status| status.to_str().ok()?.parse::<u16>().ok()) {
+        span.set("grpc_status", status);
+    }
     response.map(|body| Body::new(TracedBody { body, span }))
 }
 

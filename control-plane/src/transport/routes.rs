@@ -19,7 +19,7 @@ use tonic::service::Routes;
 
 use super::{
     authentication::authenticate,
-    documents, openid,
+    documents, openid, profile,
     request_span::trace_request,
     rest::{self, Probe, RestService},
 };
@@ -37,7 +37,7 @@ pub(crate) type Readiness = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 const GRPC: &str = "application/grpc";
 
 /// Minor version of the Kubernetes API that is served.
-const KUBERNETES_MINOR: &str = "36";
+pub(crate) const KUBERNETES_MINOR: &str = "36";
 
 /// Creates the router of the API port: the given services, reflection, health, probes, `/version`, discovery, OpenAPI
 /// and REST.
@@ -61,6 +61,7 @@ pub(crate) fn api_router(services: Routes, readiness: &Readiness, rest: Arc<Rest
         .route("/version", get(version))
         .route("/version/", get(version))
         .merge(documents::router(rest.aggregated().clone()))
+        .merge(profile::router())
         .merge(openid::router(rest.tokens()));
     for (which, path) in [
         (Probe::Health, "/healthz"),

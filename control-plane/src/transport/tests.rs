@@ -8,6 +8,8 @@ mod bounds;
 mod clients;
 mod issuers;
 mod joining;
+mod long_requests;
+mod page;
 mod port;
 mod rest;
 mod signers;
@@ -53,6 +55,7 @@ use super::{
     AllowedClients, BoundListener, Recorder, RestService, api_router, audited,
     grpc::{node::NodeAgentService, resources::ResourcesService},
     listener::Bounds,
+    page_router,
 };
 use crate::{
     aggregation::AggregatedServers,
@@ -68,6 +71,7 @@ use crate::{
         NodeAccess, NodeStream, ResourceMetrics, WorldNodeObjects, leader_contact::LeaderContact,
         network_feed::NetworkFeed,
     },
+    page::PageService,
     peers::{ServerList, StatusSource},
     pki::{
         Authorities, CertificateAuthority, CertificateSource, IssuedCertificates, IssuedIdentity, Profile, TokenKeys,
@@ -119,7 +123,8 @@ impl TestServer {
         let listener = BoundListener::bind(([127, 0, 0, 1], 0).into())
             .await
             .expect("a port")
-            .within(bounds);
+            .within(bounds)
+            .following(authorities.roots().clone());
         let address = listener.address().to_string();
 
         let audit_dir = tempfile::tempdir().expect("a directory");
@@ -130,14 +135,21 @@ impl TestServer {
         let ready = Arc::new(AtomicBool::new(true));
         let world = WorldCache::new();
         tokio::spawn(world.clone().follow(kv.clone()));
+        tokio::spawn(registry.clone().report_converters(world.clone()));
         WorldNodeObjects::open(&world);
         let audit = AuditLog::new(audit_dir.path(), AuditPolicy::default(), environment.clone());
         let recorder = Recorder {
             log: audit.clone(),
             authorizer: world.authorizer().clone(),
             environment: environment.clone(),
+            requests: Arc::default(),
         };
-        let cluster = cluster_service((&control, &world, &audit), &kv, &authorities, &environment);
+        let cluster = Arc::new(cluster_service(
+            (&control, &world, &audit),
+            &kv,
+            &authorities,
+            &environment,
+        ));
         let keys = TokenKeys::start(kv.clone(), &["secret"], environment.clone()).expect("keys");
         let tokens = AccountTokens::new(kv.clone(), world.clone(), (keys, authenticators), environment.clone());
         let leader_contact = Arc::new(LeaderContact::default());
@@ -171,6 +183,8 @@ impl TestServer {
             tokens.clone(),
             aggregated,
         );
+        let page = PageService::new(cluster.clone(), metrics.clone(), Box::new(|| true), None);
+        let page = page_router(page, tokens.clone());
         let resources = ResourcesService::new(registry, node, metrics, tokens);
         let routes = Routes::new(resources.into_server())
             .add_service(cluster.into_server())
@@ -185,7 +199,7 @@ impl TestServer {
                 }
             })
         };
-        let router = audited(api_router(routes, &readiness, rest), Arc::new(recorder));
+        let router = audited(api_router(routes, &readiness, rest).merge(page), Arc::new(recorder));
         let stop = CancellationToken::new();
         let served = tokio::spawn(listener.serve(tls, router, admits, stop.clone()));
         Self {
@@ -253,6 +267,11 @@ fn cluster_service(
             ClusterKey::of(&authorities.issuer()),
             environment.clone(),
         )),
+        backups: crate::backups::BackupRecords::new(
+            kv.clone(),
+            ClusterKey::of(&authorities.issuer()),
+            environment.clone(),
+        ),
         issued: Arc::new(IssuedCertificates::new(kv.clone(), environment.clone())),
         registry: Registry::start(kv.clone(), environment.clone()),
         world: world.clone(),
@@ -316,6 +335,10 @@ impl ClusterControl for FakeControl {
 
     fn members(&self) -> Vec<Member> {
         self.members.lock().expect("no panic").clone()
+    }
+
+    fn cluster_version(&self) -> u32 {
+        trireme_proto::release::own().newest_cluster_version
     }
 
     async fn allocate_server_id(&self) -> Result<u64, ApiError> {
@@ -390,6 +413,9 @@ impl StatusSource for NoPeers {
 /// Lowest port of a [`FakeNode`] that is a port of this machine.
 const REAL_PORTS: u32 = 10_000;
 
+/// Container whose log does not end.
+const ENDLESS: &str = "endless";
+
 /// Node with the same two log lines from every container. Its commands and ports say what they are, return what they
 /// receive, and end with code 3 when their input ends.
 struct FakeNode;
@@ -402,13 +428,18 @@ impl NodeAccess for FakeNode {
         fetch: FetchLogs,
     ) -> Result<BoxStream<'static, Result<LogsChunk, ApiError>>, ApiError> {
         let container = fetch.logs.unwrap_or_default().container;
+        let rest = if container == ENDLESS {
+            futures::stream::pending().boxed()
+        } else {
+            futures::stream::empty().boxed()
+        };
         let lines = [format!("{container} on {node}\n"), "bye\n".to_owned()];
         let chunks = lines.map(|line| {
             Ok(LogsChunk {
                 data: line.into_bytes().into(),
             })
         });
-        Ok(futures::stream::iter(chunks).boxed())
+        Ok(futures::stream::iter(chunks).chain(rest).boxed())
     }
 
     async fn open_stream(&self, request: StreamRequest) -> Result<NodeStream, ApiError> {

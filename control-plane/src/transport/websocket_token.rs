@@ -4,7 +4,7 @@
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::{HeaderMap, HeaderValue, header};
 
-use super::headers::text;
+use super::{headers::text, page::cookie::KEY_PROTOCOL};
 use crate::status::ApiError;
 
 /// Start of a subprotocol that carries a token.
@@ -49,14 +49,14 @@ pub(super) fn token(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
         .ok_or_else(|| ApiError::unauthorized("the token in the WebSocket subprotocols is malformed"))
 }
 
-/// Removes tokens, so that neither the answer nor the target of a proxied request gets them.
+/// Removes tokens and the key of the web page, so that neither the answer nor the target of a proxied request gets them.
 pub(super) fn remove_tokens(headers: &mut HeaderMap) {
     let offered = text(headers, header::SEC_WEBSOCKET_PROTOCOL);
-    if !offered.contains(TOKEN_PROTOCOL) {
+    if !offered.contains(TOKEN_PROTOCOL) && !offered.contains(KEY_PROTOCOL) {
         return;
     }
     let others: Vec<&str> = offers(&offered)
-        .filter(|offer| !offer.starts_with(TOKEN_PROTOCOL))
+        .filter(|offer| !offer.starts_with(TOKEN_PROTOCOL) && !offer.starts_with(KEY_PROTOCOL))
         .collect();
     headers.remove(header::SEC_WEBSOCKET_PROTOCOL);
     if let Ok(others) = HeaderValue::try_from(others.join(", "))

@@ -48,9 +48,6 @@ pub enum NodeTokenError {
 
 impl NodeRequest<'_> {
     /// Returns the account whose token the node may have.
-    ///
-    /// # Errors
-    /// [`NodeTokenError`].
     pub fn account(&self, world: &World) -> Result<ObjectKey, NodeTokenError> {
         let is_own = |pod: &&Pod| pods::spec(pod).node_name == self.node && metadata_of(*pod).uid == self.uid;
         let pod = world.get::<Pod>(self.pod).filter(is_own);

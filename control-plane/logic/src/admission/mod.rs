@@ -9,6 +9,7 @@
 
 mod certificate_subject;
 mod claim_resize;
+mod cluster_network;
 mod ingress_class;
 mod lifecycle;
 mod limit_ranger;
@@ -36,7 +37,10 @@ pub use self::{
     lifecycle::NamespaceLifecycle,
     limit_ranger::{LimitRanger, apply_limit_ranges, check_limit_ranges},
     node_taint::TaintNodesByCondition,
-    pod_security::{PodSecurity, PodSecurityPolicy, check_changed_pod, pod_security_annotation, pod_security_warning},
+    pod_security::{
+        PodSecurity, PodSecurityPolicy, Standard as PodSecurityStandard, check_changed_pod, pod_security_annotation,
+        pod_security_warning,
+    },
     pod_topology::{add_missing_labels, topology_labels},
     priority::{Priority, PriorityClasses},
     quota::{QuotaExceeded, Usage, charge, charge_change, recalculate, usage_of},
@@ -66,6 +70,7 @@ pub static PLUGINS: &[&dyn AdmissionPlugin] = &[
     &StorageObjectInUseProtection,
     &CertificateSubjectRestriction,
     &PersistentVolumeClaimResize,
+    &cluster_network::ClusterNetwork,
     &PodSecurity,
 ];
 

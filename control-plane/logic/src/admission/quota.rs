@@ -382,16 +382,18 @@ fn names_other_namespaces(spec: &PodSpec) -> bool {
     near.chain(away).any(names_others)
 }
 
+/// An amount of the whole pod stands for those of its containers.
 fn add_unspecified(spec: &PodSpec, usage: &mut Usage) {
+    let of_pod = spec.resources.clone().unwrap_or_default();
     for container in spec.init_containers.iter().chain(&spec.containers) {
         let resources = container.resources.clone().unwrap_or_default();
         for name in COMPUTE {
             let mut leaves_open = |key: String| usage.unspecified.entry(key).or_default().push(container.name.clone());
-            if !resources.requests.contains_key(*name) {
+            if !resources.requests.contains_key(*name) && !of_pod.requests.contains_key(*name) {
                 leaves_open(format!("requests.{name}"));
                 leaves_open((*name).to_owned());
             }
-            if !resources.limits.contains_key(*name) {
+            if !resources.limits.contains_key(*name) && !of_pod.limits.contains_key(*name) {
                 leaves_open(format!("limits.{name}"));
             }
         }
@@ -408,7 +410,13 @@ fn add_service(service: &Service, usage: &mut Usage) {
         }
         "LoadBalancer" => {
             usage.amounts.insert("services.loadbalancers".into(), count(1));
-            if spec.allocate_load_balancer_node_ports != Some(false) {
+            // Without allocation, the service still gets the node ports that it names.
+            let named = spec.ports.iter().filter(|port| port.node_port != 0).count();
+            let ports = match spec.allocate_load_balancer_node_ports {
+                Some(false) => i64::try_from(named).unwrap_or(i64::MAX),
+                Some(true) | None => ports,
+            };
+            if ports > 0 {
                 usage.amounts.insert("services.nodeports".into(), count(ports));
             }
         }

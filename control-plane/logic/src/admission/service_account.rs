@@ -319,6 +319,7 @@ mod tests {
         assert_eq!(mounts[0].mount_path, MOUNT_PATH);
     }
 
+    /// Conformance: ServiceAccounts should allow opting out of API token automount.
     #[test]
     fn pod_and_account_can_refuse_the_token() {
         for (of_pod, of_account, is_mounted) in [

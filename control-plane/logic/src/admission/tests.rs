@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::{Value, json};
 use trireme_proto::{
     api::{
-        core::v1::{LimitRange, PersistentVolumeClaim, Pod, ResourceQuota},
+        core::v1::{ConfigMap, LimitRange, PersistentVolumeClaim, Pod, ResourceQuota, Service},
         networking::v1::{Ingress, IngressClass},
         node::v1::RuntimeClass,
         scheduling::v1::PriorityClass,
@@ -149,6 +149,28 @@ fn namespaces_must_exist_and_not_be_ending() {
     );
     assert_eq!(refusal(Operation::Update, &mk_pod("ending", "web")), None);
     assert_eq!(refusal(Operation::Create, &mk_node("n1")), None);
+}
+
+#[test]
+fn the_network_keeps_its_ranges() {
+    let map = |data: Value| -> ConfigMap {
+        from_json(json!({"apiVersion": "v1", "kind": "ConfigMap", "data": data,
+            "metadata": {"namespace": "kube-system", "name": "cluster-network"}}))
+    };
+    let old = map(json!({"podCIDRs": "10.64.0.0/12"}));
+    assert!(refusal(Operation::Delete, &old).is_some());
+    for (data, is_allowed) in [
+        (json!({"podCIDRs": "10.64.0.0/12", "externalIPs": "true"}), true),
+        (json!({"podCIDRs": "10.64.0.0/12", "externalIPs": "yes"}), false),
+        (json!({"podCIDRs": "10.32.0.0/12"}), false),
+        (json!({}), false),
+    ] {
+        let new = map(data);
+        let request = request(Operation::Update, &new);
+        let changed = validate_change(&request, &new, &old, &Cluster::default());
+        let is_valid = refusal(Operation::Update, &new).is_none() && changed.is_ok();
+        assert_eq!(is_valid, is_allowed, "{:?}", new.data);
+    }
 }
 
 #[test]
@@ -492,6 +514,26 @@ fn quotas_ask_for_requests() {
         error.to_string(),
         "failed quota: q: must specify limits.memory for: main; requests.cpu for: main"
     );
+}
+
+#[test]
+fn a_quota_accepts_the_amounts_of_a_whole_pod() {
+    let bound = quota(json!({"limits.memory": "1Gi"}), json!({"limits.memory": "0"}));
+    let spec = json!({"containers": [{"name": "main"}], "resources": {"limits": {"memory": "1Mi"}}});
+    let pod: Pod = from_json(json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": spec}));
+    let charged = charge(&bound, &usage_of(&pod)).expect("fits").expect("applies");
+    assert_eq!(used_of(&charged), json!({"limits.memory": "1Mi"}));
+}
+
+#[test]
+fn a_load_balancer_pays_for_the_node_ports_that_it_names() {
+    let none = quota(json!({"services.nodeports": "0"}), json!({"services.nodeports": "0"}));
+    for (node_port, fits) in [(0, true), (30_080, false)] {
+        let ports = json!([{"port": 80, "nodePort": node_port}]);
+        let spec = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": ports});
+        let service: Service = from_json(json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": spec}));
+        assert_eq!(charge(&none, &usage_of(&service)).is_ok(), fits, "{node_port}");
+    }
 }
 
 #[test]

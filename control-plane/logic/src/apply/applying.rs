@@ -65,9 +65,6 @@ pub enum ApplyError {
 
 /// Applies a configuration to an object, given as JSON without managed fields, or to an empty object if it does not
 /// exist yet.
-///
-/// # Errors
-/// See [`ApplyError`].
 pub fn apply(
     change: &Change<'_>,
     config: Config<'_>,

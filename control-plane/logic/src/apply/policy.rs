@@ -21,9 +21,6 @@ pub enum PolicyConfigError {
 }
 
 /// Merges a configuration into an object.
-///
-/// # Errors
-/// See [`PolicyConfigError`].
 pub fn merge_config(
     types: FieldTypes,
     object: &Value,

@@ -145,7 +145,7 @@ struct Rule {
 }
 
 /// Policy of a server without a policy file. Reads of health, of the API's description and of the components' own objects are left
-/// out, as are events and leases, which programs write all the time.
+/// out, as are events and leases, which programs write all the time, and scrapes of metrics.
 const DEFAULT: &str = "
 apiVersion: audit.k8s.io/v1
 kind: Policy
@@ -163,6 +163,7 @@ rules:
   - {group: '', resources: [events]}
   - {group: events.k8s.io, resources: [events]}
   - {group: coordination.k8s.io, resources: [leases]}
+  - {group: '', resources: [nodes/metrics]}
 - level: None
   nonResourceURLs:
   - /healthz*
@@ -199,9 +200,6 @@ impl Default for AuditPolicy {
 
 impl AuditPolicy {
     /// Parses a policy file, which is YAML or JSON.
-    ///
-    /// # Errors
-    /// [`AuditPolicyError`].
     pub fn parse(text: &str) -> Result<Self, AuditPolicyError> {
         let document: Document = configuration_file::read(text).map_err(AuditPolicyError::Syntax)?;
         if document.api_version != API_VERSION || document.kind != "Policy" {
@@ -449,6 +447,8 @@ rules:
             (&admin, "create - pods shop web", true),
             (&admin, "get - secrets shop key", true),
             (&admin, "post /trireme.v1.Cluster/Backup", true),
+            (&admin, "get - nodes/proxy - n1", true),
+            (&admin, "get - nodes/metrics - n1", false),
             (&admin, "get /livez", false),
             (&admin, "get /apis/apps/v1", false),
             (&admin, "create - events shop a", false),

@@ -11,6 +11,7 @@ use crate::{
         owners, pods,
         storage::{self, CLAIM_PROTECTION},
     },
+    kind::metadata_of,
     object::ObjectKey,
     world::{Change, World},
 };
@@ -26,7 +27,9 @@ impl Controller for ClaimProtection {
     fn keys_for(&self, change: &Change, _world: &World, keys: &mut BTreeSet<ObjectKey>) {
         if change.of::<PersistentVolumeClaim>().is_some() {
             keys.insert(change.key.clone());
-        } else if let Some((Some(old), None)) = change.of::<Pod>() {
+        } else if let Some((Some(old), new)) = change.of::<Pod>()
+            && new.is_none_or(is_shut_down)
+        {
             keys.extend(storage::claim_keys_of(old));
         }
     }
@@ -40,7 +43,9 @@ impl Controller for ClaimProtection {
             return Outcome::default();
         };
         // A pod without node cannot start any more: agents refuse a claim that is being deleted.
-        let is_used = || world.pods_using_claim(key).any(pods::is_bound);
+        // A pod that is deleted in the foreground stays until its own claims are gone, so they cannot wait for that.
+        let uses_it = |pod: &Pod| pods::is_bound(pod) && !(is_shut_down(pod) && storage::is_made_for(claim, pod));
+        let is_used = || world.pods_using_claim(key).any(uses_it);
         let is_kept = !owners::is_terminating(claim) || is_used();
         let changed = with_finalizer(claim, CLAIM_PROTECTION, is_kept);
         Outcome {
@@ -51,4 +56,9 @@ impl Controller for ClaimProtection {
             ..Outcome::default()
         }
     }
+}
+
+/// True if the pod is deleted and its node is done with it, so that only finalizers keep it.
+fn is_shut_down(pod: &Pod) -> bool {
+    owners::is_terminating(pod) && metadata_of(pod).deletion_grace_period_seconds.unwrap_or(0) == 0
 }

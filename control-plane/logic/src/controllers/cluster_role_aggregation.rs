@@ -39,22 +39,10 @@ impl Controller for ClusterRoleAggregation {
         let role = world
             .get::<ClusterRole>(key)
             .filter(|role| !owners::is_terminating(*role));
-        let Some((role, aggregation)) = role.and_then(|role| Some((role, role.aggregation_rule.as_ref()?))) else {
+        let Some(role) = role.filter(|role| role.aggregation_rule.is_some()) else {
             return outcome;
         };
-        let mut rules: Vec<PolicyRule> = Vec::new();
-        for selector in &aggregation.cluster_role_selectors {
-            // The world lists the roles by name.
-            let others = world
-                .list::<ClusterRole>("")
-                .filter(|other| owners::key_of(*other) != *key);
-            let selected = others.filter(|other| selectors::matches(selector, &metadata_of(*other).labels));
-            for rule in selected.flat_map(|other| &other.rules) {
-                if !rules.contains(rule) {
-                    rules.push(rule.clone());
-                }
-            }
-        }
+        let rules = aggregated_rules(world, role);
         if rules != role.rules {
             let mut changed = role.clone();
             changed.rules = rules;
@@ -62,6 +50,35 @@ impl Controller for ClusterRoleAggregation {
         }
         outcome
     }
+}
+
+/// Returns the rules of the plain roles that a role selects, also by way of other aggregated roles. The stored rules of these do
+/// not count: roles that select each other would keep a rule for ever.
+fn aggregated_rules(world: &World, role: &ClusterRole) -> Vec<PolicyRule> {
+    let mut rules: Vec<PolicyRule> = Vec::new();
+    let mut visited = BTreeSet::new();
+    let mut waiting = vec![role];
+    while let Some(role) = waiting.pop() {
+        if !visited.insert(&metadata_of(role).name) {
+            continue;
+        }
+        let Some(aggregation) = &role.aggregation_rule else {
+            for rule in &role.rules {
+                if !rules.contains(rule) {
+                    rules.push(rule.clone());
+                }
+            }
+            continue;
+        };
+        let first = waiting.len();
+        for selector in &aggregation.cluster_role_selectors {
+            // The world lists the roles by name.
+            let all = world.list::<ClusterRole>("");
+            waiting.extend(all.filter(|other| selectors::matches(selector, &metadata_of(*other).labels)));
+        }
+        waiting[first..].reverse();
+    }
+    rules
 }
 
 #[cfg(test)]
@@ -110,5 +127,27 @@ mod tests {
         harness.delete::<ClusterRole>("", "a", None);
         harness.settle();
         assert_eq!(resources(&harness), ["pods", "services"]);
+    }
+
+    #[test]
+    fn roles_that_select_each_other_lose_a_rule_with_its_source() {
+        let mut harness = Harness::with(vec![Box::new(ClusterRoleAggregation)], 1);
+        for name in ["left", "right"] {
+            let mut role = mk_role(name, &[]);
+            role.aggregation_rule = Some(AggregationRule {
+                cluster_role_selectors: vec![LabelSelector {
+                    match_labels: labels(&[("to", "view")]),
+                    ..LabelSelector::default()
+                }],
+            });
+            harness.create(role);
+        }
+        let counts = |harness: &Harness| ["left", "right"].map(|name| harness.get::<ClusterRole>("", name).rules.len());
+        harness.create(mk_role("source", &["secrets"]));
+        harness.settle();
+        assert_eq!(counts(&harness), [1, 1]);
+        harness.delete::<ClusterRole>("", "source", None);
+        harness.settle();
+        assert_eq!(counts(&harness), [0, 0]);
     }
 }

@@ -176,9 +176,9 @@ fn end(world: &World, definition: &CustomResourceDefinition, now: Time, outcome:
     }
     let spec = spec_of(definition);
     let place = (spec.group.as_str(), names_of(spec).plural.as_str());
-    let objects = world
-        .tables()
-        .find(|table| (table.info().group, table.info().plural) == place);
+    // A definition can have the name of a compiled kind, whose objects are not its own.
+    let mut tables = world.tables().filter(|table| table.info().is_custom());
+    let objects = tables.find(|table| (table.info().group, table.info().plural) == place);
     let mut objects = objects.into_iter().flat_map(|table| table.list("")).peekable();
     if objects.peek().is_none() {
         let mut released = definition.clone();

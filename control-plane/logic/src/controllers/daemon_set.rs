@@ -99,14 +99,14 @@ impl Controller for DaemonSetController {
         if owners::is_terminating(set) || world.is_namespace_closed(&key.namespace) {
             return outcome;
         }
-        let pods = ownership::claim_pods(world, set, |pod| selects(set, pod), &mut outcome);
+        let pods = ownership::claim_pods(world, set, set.selector(), |pod| selects(set, pod), &mut outcome);
         if let Some(revisions) = Revisions::sync(world, set, &mut outcome) {
             Plan::new(world, set, revisions, &pods, context).run(&mut outcome);
         }
         outcome
     }
 
-    fn on_refusal(&self, world: &World, key: &ObjectKey, refusal: &Refusal, _context: &Context) -> Outcome {
+    fn on_refusal(&self, world: &World, key: &ObjectKey, refusal: &Refusal, context: &Context) -> Outcome {
         let (reason, doing) = match refusal.action {
             Action::Create => ("FailedCreate", "creating"),
             Action::Delete => ("FailedDelete", "deleting"),
@@ -118,7 +118,7 @@ impl Controller for DaemonSetController {
         };
         Outcome {
             events: world.get::<DaemonSet>(key).map(event).into_iter().collect(),
-            ..Outcome::default()
+            ..self.reconcile(world, key, context).statuses()
         }
     }
 }

@@ -14,7 +14,7 @@ use trireme_proto::api::meta::v1::OwnerReference;
 
 use crate::{
     controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
-    limits::WRITES_PER_RECONCILE,
+    limits::{OWNER_CIRCLE_OBJECTS, WRITES_PER_RECONCILE},
     object::{Object, ObjectKey},
     world::{Change, World},
 };
@@ -75,6 +75,13 @@ impl Controller for GarbageCollector {
         {
             keys.insert(ObjectKey::new("", old.metadata().uid.as_str()));
         }
+        // Only an update can close a circle, because a new object has a uid that no other names.
+        if let (Some(old), Some(new)) = (&change.old, &change.new)
+            && old.metadata().owner_references != new.metadata().owner_references
+            && owns_itself(world, &**new)
+        {
+            keys.insert(ObjectKey::new("", new.metadata().uid.as_str()));
+        }
     }
 
     fn all_keys(&self, world: &World) -> BTreeSet<ObjectKey> {
@@ -103,10 +110,38 @@ impl Controller for GarbageCollector {
             Some(owner) if is_going(&**owner, ORPHAN) => orphan(world, &**owner, &mut outcome),
             Some(owner) if is_going(&**owner, FOREGROUND) => delete_first(world, &**owner, &mut outcome),
             // The owner exists, but a reference may mean another object.
-            Some(_) | None => collect(world, uid, &mut outcome),
+            Some(owner) => {
+                if owns_itself(world, &**owner) {
+                    let message =
+                        "the object is among its own owners and is never collected; remove an owner reference";
+                    let event = EventRecord::about(&**owner, EventType::Warning, "OwnerRefCircle", message);
+                    outcome.events.push(event);
+                }
+                collect(world, uid, &mut outcome);
+            }
+            None => collect(world, uid, &mut outcome),
         }
         outcome
     }
+}
+
+/// True if the object is among its owners, or among the owners of these, and so on.
+fn owns_itself(world: &World, object: &dyn Object) -> bool {
+    let mut seen = BTreeSet::new();
+    let mut open = vec![object.metadata()];
+    while let Some(dependent) = open.pop()
+        && seen.len() < OWNER_CIRCLE_OBJECTS
+    {
+        for reference in &dependent.owner_references {
+            if reference.uid == object.metadata().uid {
+                return true;
+            }
+            if seen.insert(reference.uid.as_str()) {
+                open.extend(world.by_uid(&reference.uid).map(|owner| owner.metadata()));
+            }
+        }
+    }
+    false
 }
 
 /// Handles the dependents whose reference to the owner has no object.

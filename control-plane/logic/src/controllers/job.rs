@@ -79,7 +79,7 @@ impl Controller for JobController {
             };
         }
         match unfinished(world, key) {
-            Some(job) => pass::run(world, job, context, true),
+            Some(job) => pass::run(world, job, context, None),
             None => Outcome::default(),
         }
     }
@@ -89,13 +89,18 @@ impl Controller for JobController {
         let (Some(job), true) = (unfinished(world, key), refusal.info.kind == Pod::INFO.kind) else {
             return Outcome::default();
         };
-        let (reason, doing, mut outcome) = match refusal.action {
-            Action::Create => ("FailedCreate", "creating", pass::run(world, job, context, false)),
-            Action::Delete => ("FailedDelete", "deleting", Outcome::default()),
+        let (reason, doing) = match refusal.action {
+            Action::Create => ("FailedCreate", "creating"),
+            Action::Delete => ("FailedDelete", "deleting"),
             Action::Update => return Outcome::default(),
         };
         let message = refusal.message_about(&format!("{}-", metadata_of(job).name));
         let message = format!("Error {doing}: {message}");
+        let mut outcome = if refusal.action == Action::Create {
+            pass::run(world, job, context, Some(&message))
+        } else {
+            Outcome::default()
+        };
         outcome
             .events
             .push(EventRecord::about(job, EventType::Warning, reason, message));

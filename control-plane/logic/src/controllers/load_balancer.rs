@@ -6,7 +6,7 @@
 //! get theirs from it.
 //!
 //! A node on which a program of its own listens on a port of the service, such as 22, takes no part. Events tell of it, also
-//! for node ports.
+//! for node ports. A port of the nodes belongs to one service; a younger load balancer that wants it gets no address.
 
 use std::collections::BTreeSet;
 
@@ -20,13 +20,15 @@ use crate::{
     facts::{endpoint_slices::SERVICE_NAME, owners},
     kind::metadata_of,
     network::{
+        claims::{Claim, claims_of},
         load_balancing::{
-            AddressPool, POOL_NAME, addresses_from_pool, concerned_by, is_local, is_ours, is_usable,
+            AddressPool, POOL_NAME, addresses_from_pool, age, concerned_by, is_local, is_ours, is_usable,
             nodes_with_endpoints, usable_nodes,
         },
         settings::NAMESPACE,
+        shared_claims::holder_of,
     },
-    node_registration::host_ports,
+    node_registration::{host_ports, host_udp_ports},
     object::ObjectKey,
     world::{Change, World},
 };
@@ -46,6 +48,7 @@ impl Controller for LoadBalancerController {
         if let Some((old, new)) = change.of::<Service>() {
             keys.insert(change.key.clone());
             keys.extend(concerned_by(world, old, new));
+            keys.extend(sharing_ports(world, old, new));
         } else if let Some((old, new)) = change.of::<EndpointSlice>() {
             for slice in [old, new].into_iter().flatten() {
                 if let Some(name) = metadata_of(slice).labels.get(SERVICE_NAME) {
@@ -79,11 +82,7 @@ impl Controller for LoadBalancerController {
         else {
             return Outcome::default();
         };
-        let has_class = service
-            .spec
-            .as_ref()
-            .is_some_and(|spec| spec.load_balancer_class.is_some());
-        let pool = AddressPool::of(world).filter(|_| is_ours(service) && !has_class);
+        let pool = AddressPool::of(world).filter(|_| is_ours(service) && !has_class(service));
         let mut events = conflicts(world, service, pool.is_some());
         if !is_ours(service) {
             return Outcome {
@@ -105,7 +104,17 @@ impl Controller for LoadBalancerController {
                 }
                 chosen.iter().map(ToString::to_string).collect()
             }
-            None => node_addresses(world, service),
+            None => match rival(world, service) {
+                Some((port, other)) => {
+                    let message = format!(
+                        "port {port} of the nodes belongs to the service {other}; choose another port, or give load balancers \
+                         addresses of their own in {NAMESPACE}/{POOL_NAME}"
+                    );
+                    events.push(EventRecord::about(service, EventType::Warning, "PortInUse", message));
+                    BTreeSet::new()
+                }
+                None => node_addresses(world, service),
+            },
         };
         let wanted: Vec<LoadBalancerIngress> = addresses
             .into_iter()
@@ -132,29 +141,92 @@ impl Controller for LoadBalancerController {
     }
 }
 
-/// The service's TCP ports at the addresses of the load balancer.
-fn balanced_ports(service: &Service) -> BTreeSet<u16> {
-    let spec = service.spec.as_ref().filter(|_| is_ours(service));
-    let ports = spec
+fn has_class(service: &Service) -> bool {
+    let spec = service.spec.as_ref();
+    spec.is_some_and(|spec| spec.load_balancer_class.is_some())
+}
+
+/// Returns a port of the load balancer that another service has at the nodes' addresses, with that service: as its node port,
+/// or as an older load balancer.
+fn rival(world: &World, service: &Service) -> Option<(u16, ObjectKey)> {
+    let (own, ports) = (owners::key_of(service), balanced_ports(service));
+    let by_node_port = ports.iter().find_map(|(number, _)| {
+        let holder = owners::key_of(holder_of(world, &Claim::NodePort(*number))?);
+        (holder != own).then_some((*number, holder))
+    });
+    by_node_port.or_else(|| {
+        let has_pool = AddressPool::of(world).is_some();
+        let others = world.list::<Service>("").filter(|other| !has_pool || has_class(other));
+        let mut older = others.filter(|other| is_ours(other) && age(other) < age(service));
+        older.find_map(|other| {
+            let (number, _) = balanced_ports(other).into_iter().find(|port| ports.contains(port))?;
+            Some((number, owners::key_of(other)))
+        })
+    })
+}
+
+/// Returns the load balancers that want a port which a service has taken or given up.
+fn sharing_ports(world: &World, old: Option<&Service>, new: Option<&Service>) -> BTreeSet<ObjectKey> {
+    let taken = |service: Option<&Service>| -> BTreeSet<(u16, String)> {
+        let balanced = service.into_iter().flat_map(balanced_ports);
+        let claims = service.into_iter().flat_map(|service| claims_of(service));
+        let node_ports = claims.filter_map(|claim| match claim {
+            Claim::NodePort(number) => Some((number, String::new())),
+            Claim::ClusterIp(_) | Claim::PodRange(_) => None,
+        });
+        balanced
+            .map(|(number, protocol)| (number, protocol.to_owned()))
+            .chain(node_ports)
+            .collect()
+    };
+    let changed: BTreeSet<u16> = (&taken(old) ^ &taken(new))
         .into_iter()
-        .flat_map(|spec| &spec.ports)
-        .filter(|port| is_tcp(port));
-    ports.filter_map(|port| u16::try_from(port.port).ok()).collect()
+        .map(|(number, _)| number)
+        .collect();
+    if changed.is_empty() {
+        return BTreeSet::new();
+    }
+    let wants = |service: &&Service| {
+        balanced_ports(service)
+            .iter()
+            .any(|(number, _)| changed.contains(number))
+    };
+    world.list::<Service>("").filter(wants).map(owners::key_of).collect()
+}
+
+/// A port's number and protocol.
+type Port<'a> = (u16, &'a str);
+
+/// The service's ports at the addresses of the load balancer.
+fn balanced_ports(service: &Service) -> BTreeSet<Port<'_>> {
+    let spec = service.spec.as_ref().filter(|_| is_ours(service));
+    let ports = spec.into_iter().flat_map(|spec| &spec.ports);
+    ports.filter_map(|port| with_protocol(port.port, port)).collect()
 }
 
 /// The service's TCP ports at the nodes' addresses.
-fn node_ports(service: &Service) -> BTreeSet<u16> {
-    let ports = service
-        .spec
-        .iter()
-        .flat_map(|spec| &spec.ports)
-        .filter(|port| is_tcp(port));
-    let numbers = ports.filter_map(|port| u16::try_from(port.node_port).ok());
-    numbers.filter(|port| *port != 0).collect()
+fn node_ports(service: &Service) -> BTreeSet<Port<'_>> {
+    let ports = service.spec.iter().flat_map(|spec| &spec.ports);
+    let ports = ports.filter_map(|port| with_protocol(port.node_port, port));
+    ports.filter(|(_, protocol)| *protocol == "TCP").collect()
 }
 
-fn is_tcp(port: &ServicePort) -> bool {
-    matches!(port.protocol.as_str(), "TCP" | "")
+fn with_protocol(number: i32, port: &ServicePort) -> Option<Port<'_>> {
+    let protocol = if port.protocol.is_empty() {
+        "TCP"
+    } else {
+        port.protocol.as_str()
+    };
+    Some((u16::try_from(number).ok().filter(|number| *number != 0)?, protocol))
+}
+
+/// True if a program of the node listens on a port.
+fn is_of_node(node: &Node, (number, protocol): Port<'_>) -> bool {
+    match protocol {
+        "TCP" => host_ports(node).contains(&number),
+        "UDP" => host_udp_ports(node).contains(&number),
+        _ => false,
+    }
 }
 
 /// Events about ports on which programs of the nodes listen. A service with addresses of its own shares only node ports.
@@ -167,7 +239,7 @@ fn conflicts(world: &World, service: &Service, has_own_addresses: bool) -> Vec<E
     };
     for (what, ports) in [("port", balanced), ("node port", node_ports(service))] {
         for port in ports {
-            let nodes = world.list::<Node>("").filter(|node| host_ports(node).contains(&port));
+            let nodes = world.list::<Node>("").filter(|node| is_of_node(node, port));
             let names: Vec<&str> = nodes.map(|node| metadata_of(node).name.as_str()).collect();
             if names.is_empty() {
                 continue;
@@ -176,10 +248,11 @@ fn conflicts(world: &World, service: &Service, has_own_addresses: bool) -> Vec<E
                 0 => String::new(),
                 more => format!(" and {more} more"),
             };
+            let (port, _) = port;
             let named = names[..names.len().min(NODES_NAMED)].join(", ");
             let message = format!(
                 "{what} {port} belongs to a program of the node on {named}{more}, so the service does not get it there; \
-                 choose another port, or stop that program and restart the node's agent"
+                 choose another port, or stop that program"
             );
             events.push(EventRecord::about(service, EventType::Warning, "PortInUse", message));
         }
@@ -193,7 +266,8 @@ fn node_addresses(world: &World, service: &Service) -> BTreeSet<String> {
     let ports = balanced_ports(service);
     let takes_part = |node: &&Node| {
         let name = &metadata_of(*node).name;
-        with_endpoints.as_ref().is_none_or(|nodes| nodes.contains(name)) && host_ports(node).is_disjoint(&ports)
+        with_endpoints.as_ref().is_none_or(|nodes| nodes.contains(name))
+            && !ports.iter().any(|port| is_of_node(node, *port))
     };
     let nodes = usable_nodes(world).into_iter();
     let all: Vec<(Vec<String>, Vec<String>)> = nodes.filter(takes_part).map(addresses).collect();
@@ -220,8 +294,12 @@ fn node_addresses(world: &World, service: &Service) -> BTreeSet<String> {
 }
 
 /// Returns the properties of a node that load balancers depend on.
-fn properties(node: &Node) -> (bool, (Vec<String>, Vec<String>), BTreeSet<u16>) {
-    (is_usable(node), addresses(node), host_ports(node))
+fn properties(node: &Node) -> (bool, [Vec<String>; 2], [BTreeSet<u16>; 2]) {
+    (
+        is_usable(node),
+        addresses(node).into(),
+        [host_ports(node), host_udp_ports(node)],
+    )
 }
 
 /// External and internal addresses of a node.
@@ -290,7 +368,8 @@ mod tests {
         };
         for (name, ports) in [("a", "22,80"), ("bb", "22,30090")] {
             let mut node = node(name, None, "True");
-            node["metadata"]["annotations"] = json!({crate::node_registration::HOST_PORTS: ports});
+            node["metadata"]["annotations"] = json!({crate::node_registration::HOST_PORTS: ports,
+                crate::node_registration::HOST_UDP_PORTS: "53"});
             put::<Node>(&mut world, &node);
         }
         for (kind, port, protocol, addresses, expected) in [
@@ -303,6 +382,13 @@ mod tests {
                 Some("port 80 belongs to a program of the node on a,"),
             ),
             ("LoadBalancer", 80, "UDP", &["10.0.0.1", "10.0.0.2"], None),
+            (
+                "LoadBalancer",
+                53,
+                "UDP",
+                &[],
+                Some("port 53 belongs to a program of the node on a, bb,"),
+            ),
             (
                 "LoadBalancer",
                 22,
@@ -347,6 +433,8 @@ mod tests {
         };
         put::<Service>(&mut world, &service(Value::Null));
         assert_eq!(given(&world).unwrap(), ["192.0.2.7"]);
+        put::<ConfigMap>(&mut world, &map("10.0.0.1-10.0.0.9"));
+        assert_eq!(given(&world).unwrap(), ["10.0.0.2"], "a node has the first one");
         put::<Service>(&mut world, &service(crate::network::load_balancing::CLASS.into()));
         assert_eq!(given(&world).unwrap(), ["10.0.0.1"]);
     }
@@ -400,6 +488,34 @@ mod tests {
                 "the address is given on"
             );
         }
+    }
+
+    #[test]
+    fn a_port_of_the_nodes_belongs_to_one_service() {
+        let mut harness = Harness::with(vec![Box::new(LoadBalancerController)], 1);
+        let ready: Node = decode_value(&node("a", None, "True")).expect("a node").value;
+        harness.put(Box::new(ready));
+        for (name, port, node_port) in [("old", 80, 30_080), ("new", 80, 30_081), ("near", 30_080, 30_082)] {
+            let mut service = mk_service("default", name);
+            let spec = service.spec.as_mut().unwrap();
+            spec.r#type = "LoadBalancer".into();
+            spec.ports = vec![ServicePort {
+                port,
+                node_port,
+                ..ServicePort::default()
+            }];
+            harness.create(service);
+            harness.settle();
+            harness.pass_seconds(1);
+        }
+        let has_address = |harness: &Harness, name: &str| load_balancer_has_address(harness.get("default", name));
+        assert_eq!(
+            ["old", "new", "near"].map(|name| has_address(&harness, name)),
+            [true, false, false]
+        );
+        harness.delete::<Service>("default", "old", None);
+        harness.settle();
+        assert!(has_address(&harness, "new") && has_address(&harness, "near"));
     }
 
     fn load_balancer_has_address(service: &Service) -> bool {

@@ -92,11 +92,8 @@ fn provision(world: &World, claim: &PersistentVolumeClaim) -> Outcome {
     let Some(class) = class.filter(|_| is_open) else {
         return outcome;
     };
-    if let Some(why) = local_path::refusal(claim, class) {
-        let name = &metadata_of(class).name;
-        let message = format!("failed to provision volume with StorageClass {name:?}: {why}");
-        let event = EventRecord::about(claim, EventType::Warning, "ProvisioningFailed", message);
-        outcome.events.push(event);
+    if local_path::refusal(claim, class).is_some() {
+        // The binder tells why.
         return outcome;
     }
     let node = selected_node(claim).and_then(|node| world.get::<Node>(&ObjectKey::new("", node.as_str())));

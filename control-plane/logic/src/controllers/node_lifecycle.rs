@@ -22,7 +22,10 @@ use crate::{
     controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
     facts::{conditions, owners, pods, times},
     kind::{Kind, metadata_of},
-    limits::{GRACE_OF_DELETED_NODE_SECONDS, NODE_SILENCE_LIMIT_MS, NODE_TAKEOVER_GRACE_MS, WRITES_PER_RECONCILE},
+    limits::{
+        GRACE_OF_DELETED_NODE_SECONDS, NEW_POD_STAY_SECONDS, NODE_SILENCE_LIMIT_MS, NODE_TAKEOVER_GRACE_MS,
+        WRITES_PER_RECONCILE,
+    },
     object::ObjectKey,
     world::{Change, SignKind, World},
 };
@@ -76,7 +79,10 @@ impl Controller for NodeLifecycle {
     }
 
     fn reconcile(&self, world: &World, key: &ObjectKey, context: &Context) -> Outcome {
-        let mut outcome = Outcome::default();
+        let mut outcome = Outcome {
+            outlasts_refusals: true,
+            ..Outcome::default()
+        };
         let Some(node) = world.get::<Node>(key) else {
             if world.is_unreadable(&Node::INFO, key) {
                 return outcome;
@@ -90,12 +96,7 @@ impl Controller for NodeLifecycle {
         follow(node, &readiness, &eviction, context, &mut outcome);
         // If the network is broken, services keep their pods.
         if readiness == Readiness::Silent && !disruption::is_network_suspect(world) {
-            let before = outcome.writes.len();
             unready_pods(world, node, context, &mut outcome);
-            if outcome.writes.len() > before {
-                // An eviction writes the same statuses. It follows in the next pass.
-                return outcome;
-            }
         }
         eviction::evict(world, node, &readiness, &eviction, context, &mut outcome);
         end_out_of_service(world, node, context, &mut outcome);
@@ -108,10 +109,19 @@ impl Controller for NodeLifecycle {
 fn end_stranded(world: &World, node: &str, context: &Context, outcome: &mut Outcome) {
     let silence_ms = world.node_health.silence_ms(node);
     let again_at = |limit_ms: u64| Some(times::plus_millis(context.now, limit_ms.saturating_sub(silence_ms) + 1));
-    let mut pods = world.pods_on_node(node).peekable();
-    if pods.peek().is_none() {
+    let mut pods = Vec::new();
+    for pod in world.pods_on_node(node) {
+        let is_pending = pods::status(pod).phase == "Pending" && !owners::is_terminating(pod);
+        let created = metadata_of(pod).creation_timestamp.filter(|_| is_pending);
+        match created.and_then(|created| times::end_of(created, NEW_POD_STAY_SECONDS, context.now)) {
+            Some(until) => outcome.requeue_at = times::earlier(outcome.requeue_at, Some(until)),
+            None => pods.push(pod),
+        }
+    }
+    if pods.is_empty() {
         return;
     }
+    let pods = pods.into_iter();
     let is_alive = match world.node_health.last(node).map(|last| &last.kind) {
         None if silence_ms <= NODE_TAKEOVER_GRACE_MS => {
             outcome.requeue_at = again_at(NODE_TAKEOVER_GRACE_MS);

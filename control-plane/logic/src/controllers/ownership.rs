@@ -2,17 +2,17 @@
 
 use trireme_proto::api::{
     core::v1::{Node, Pod, PodTemplateSpec, Taint},
-    meta::v1::{ObjectMeta, OwnerReference},
+    meta::v1::{LabelSelector, ObjectMeta, OwnerReference, Time},
 };
 
 use crate::{
     controller::{EventRecord, EventType, Outcome, Write},
     facts::{
-        owners,
+        owners, times,
         tolerations::{self, NOT_READY, UNREACHABLE},
     },
     kind::{Kind, metadata_of},
-    limits::EVENTS_PER_RECONCILE,
+    limits::{EVENTS_PER_RECONCILE, TAINTED_NODE_RECHECK_SECONDS},
     object::{Object, ObjectKey},
     world::World,
 };
@@ -38,9 +38,18 @@ pub(super) fn pod_from_template<K: Kind>(owner: &K, template: &PodTemplateSpec, 
     }
 }
 
+/// Returns why no pods are made from the template now, and when to look again.
+pub(super) fn obstacle(world: &World, template: &PodTemplateSpec, now: Time) -> Option<(String, Time)> {
+    let node = evicting_node(world, template)?;
+    Some((
+        format!("Error creating: node {node} has a taint that the pods do not tolerate"),
+        times::plus_seconds(now, TAINTED_NODE_RECHECK_SECONDS),
+    ))
+}
+
 /// Returns the node that the template names if a taint there ends new pods at once. Their owner would replace them without
 /// end. Nodes that do not answer leave pods some time.
-pub(super) fn evicting_node<'a>(world: &World, template: &'a PodTemplateSpec) -> Option<&'a str> {
+fn evicting_node<'a>(world: &World, template: &'a PodTemplateSpec) -> Option<&'a str> {
     let spec = template.spec.as_ref()?;
     let node = world.get::<Node>(&ObjectKey::new("", spec.node_name.as_str()))?;
     let ends_pods = |taint: &Taint| {
@@ -68,16 +77,16 @@ pub(super) fn pod_events<K: Kind>(owner: &K, reason: &str, verb: &str, names: &[
 pub(super) fn claim_pods<'a, K: Kind>(
     world: &'a World,
     owner: &'a K,
+    selector: Option<&LabelSelector>,
     selects: impl Fn(&Pod) -> bool,
     outcome: &mut Outcome,
 ) -> Vec<&'a Pod> {
     let (kept, released): (Vec<&Pod>, Vec<&Pod>) = world
         .controlled_by::<Pod>(owners::uid_of(owner))
         .partition(|pod| owners::is_terminating(*pod) || selects(pod));
-    let adopted: Vec<&Pod> = world
-        .without_controller::<Pod>(&metadata_of(owner).namespace)
-        .filter(|pod| !owners::is_terminating(*pod) && selects(pod))
-        .collect();
+    let labels = selector.map(|selector| &selector.match_labels);
+    let mut adopted = world.orphaned_pods(&metadata_of(owner).namespace, labels);
+    adopted.retain(|pod| !owners::is_terminating(*pod) && selects(pod));
     outcome
         .writes
         .extend(released.into_iter().map(|pod| release(owner, pod)));

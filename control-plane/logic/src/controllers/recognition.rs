@@ -7,7 +7,13 @@ use trireme_proto::api::{
 };
 
 use super::{daemon_set, deployment, job, replication::Replicas, revisions::Versioned};
-use crate::{facts::selectors, kind::Kind, object::Object};
+use crate::{
+    controller::{Refusal, Write},
+    facts::{owners, selectors},
+    kind::Kind,
+    object::Object,
+    world::World,
+};
 
 /// True if the owner's selector matches an object that was made for it, and a daemon's pod names its node. Other owners go
 /// by references.
@@ -29,6 +35,23 @@ pub fn recognizes(owner: &dyn Object, made: &dyn Object) -> bool {
         && agrees(owner, |owner: &Job| job::selects(owner, pod))
 }
 
+/// Returns a refusal if the writes create an object that its owner does not find. Controllers add labels to those of a
+/// template, and a selector can exclude these.
+pub fn unrecognized(world: &World, writes: &[Write]) -> Option<Refusal> {
+    writes.iter().find_map(|write| {
+        let Write::Create(made) = write else { return None };
+        let reference = owners::controller_of(made.metadata())?;
+        let owner = world.by_uid(&reference.uid)?;
+        (!recognizes(&**owner, &**made)).then(|| {
+            let message = format!(
+                "the selector of {} {:?} excludes a label that its controller sets; remove that label from the selector",
+                reference.kind, reference.name
+            );
+            Refusal::new(write.target(), message)
+        })
+    })
+}
+
 /// Asks the owner if it is a `K`.
 fn agrees<K: Kind>(owner: &dyn Object, finds: impl FnOnce(&K) -> bool) -> bool {
     owner.downcast_ref().is_none_or(finds)
@@ -37,7 +60,13 @@ fn agrees<K: Kind>(owner: &dyn Object, finds: impl FnOnce(&K) -> bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{labels, mk_daemon_set, mk_deployment, mk_job, mk_pod, mk_replica_set, mk_stateful_set};
+    use crate::{
+        controller::{Context, Controller as _},
+        object::ObjectKey,
+        testing::{
+            at, harness::Harness, labels, mk_daemon_set, mk_deployment, mk_job, mk_pod, mk_replica_set, mk_stateful_set,
+        },
+    };
 
     #[test]
     fn owners_find_what_matches_their_selector() {
@@ -68,5 +97,25 @@ mod tests {
         assert!(!recognizes(&set, &pod));
         pod.spec.get_or_insert_default().node_name = "n1".to_owned();
         assert!(recognizes(&set, &pod));
+    }
+
+    #[test]
+    fn what_its_owner_would_not_find_is_not_created() {
+        let mut harness = Harness::with(Vec::new(), 1);
+        let mut set = mk_daemon_set("default", "web");
+        let spec = set.spec.as_mut().unwrap();
+        let copied = labels(&[("app", "web"), ("controller-revision-hash", "copied")]);
+        spec.selector.as_mut().unwrap().match_labels.clone_from(&copied);
+        spec.template.as_mut().unwrap().metadata.as_mut().unwrap().labels = copied;
+        harness.create(set);
+        harness.create(mk_daemon_set("default", "plain"));
+        harness.add_node("n1");
+        let refused = |name: &str| {
+            let context = Context { now: at(0), seed: 1 };
+            let key = ObjectKey::new("default", name);
+            let outcome = daemon_set::DaemonSetController.reconcile(&harness.store, &key, &context);
+            unrecognized(&harness.store, &outcome.writes).map(|refusal| refusal.info.kind)
+        };
+        assert_eq!((refused("web"), refused("plain")), (Some("Pod"), None));
     }
 }

@@ -15,6 +15,7 @@ use std::{collections::BTreeSet, marker::PhantomData};
 use trireme_proto::api::{
     apps::v1::ReplicaSet,
     core::v1::{Pod, PodTemplateSpec, ReplicationController},
+    meta::v1::Time,
 };
 
 pub(crate) use self::replicas::{Counts, REPLICA_FAILURE, Replicas};
@@ -22,7 +23,7 @@ pub(crate) use self::replicas::{Counts, REPLICA_FAILURE, Replicas};
 use self::{claim::Claim, victims::victims};
 use super::{
     names,
-    ownership::{evicting_node, pod_events, pod_from_template},
+    ownership::{obstacle, pod_events, pod_from_template},
 };
 use crate::{
     controller::{Action, Context, Controller, EventRecord, EventType, Outcome, Refusal, Write},
@@ -32,7 +33,7 @@ use crate::{
         times,
     },
     kind::{Kind, metadata_of},
-    limits::{TAINTED_NODE_RECHECK_SECONDS, WRITES_PER_RECONCILE},
+    limits::WRITES_PER_RECONCILE,
     object::ObjectKey,
     world::{Change, World},
 };
@@ -151,8 +152,8 @@ impl<K: Replicas> Pass<'_, K> {
             if let Some(until) = backoff::wait_until(&claim.failed, self.context.now) {
                 self.outcome.requeue_at = times::earlier(self.outcome.requeue_at, Some(until));
             } else if let Some(template) = self.owner.template() {
-                match evicting_node(self.world, template) {
-                    Some(node) => self.wait_for(node),
+                match obstacle(self.world, template, self.context.now) {
+                    Some((message, until)) => self.wait(message, until),
                     None => self.create(template, (wanted - have).min(WRITES_PER_RECONCILE)),
                 }
             }
@@ -164,10 +165,8 @@ impl<K: Replicas> Pass<'_, K> {
     }
 
     /// Waits until pods can stay on the node that the template names.
-    fn wait_for(&mut self, node: &str) {
-        let until = times::plus_seconds(self.context.now, TAINTED_NODE_RECHECK_SECONDS);
+    fn wait(&mut self, message: String, until: Time) {
         self.outcome.requeue_at = times::earlier(self.outcome.requeue_at, Some(until));
-        let message = format!("Error creating: node {node} has a taint that the pods do not tolerate");
         self.outcome.events.push(EventRecord::about(
             self.owner,
             EventType::Warning,

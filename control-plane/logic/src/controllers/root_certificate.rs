@@ -109,6 +109,7 @@ mod tests {
     use super::*;
     use crate::testing::{harness::Harness, mk_namespace};
 
+    /// Conformance: ServiceAccounts should guarantee kube-root-ca.crt exist in any namespace.
     #[test]
     fn every_namespace_has_the_certificate() {
         let mut harness = Harness::with(vec![Box::new(RootCertificatePublisher)], 1);

@@ -63,8 +63,8 @@ impl ControllerSelection {
         controllers
     }
 
-    /// The first entry with the name decides, then `*`.
-    fn selects(&self, name: &str) -> bool {
+    /// Returns true if a controller runs. The first entry with the name decides, then `*`.
+    pub fn selects(&self, name: &str) -> bool {
         let mut entries = self.entries.iter();
         let named = entries.find(|entry| entry.strip_prefix('-').unwrap_or(entry) == name);
         match named {

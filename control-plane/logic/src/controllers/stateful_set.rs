@@ -98,14 +98,14 @@ impl Controller for StatefulSetController {
             status::report(set, &pods, revisions, stored.collision_count, context.now, &mut outcome);
             return outcome;
         }
-        let pods = ownership::claim_pods(world, set, |pod| is_member(set, pod), &mut outcome);
+        let pods = ownership::claim_pods(world, set, set.selector(), |pod| is_member(set, pod), &mut outcome);
         if let Some(revisions) = Revisions::sync(world, set, &mut outcome) {
             Plan::new(world, set, revisions, &pods, context).run(&mut outcome);
         }
         outcome
     }
 
-    fn on_refusal(&self, world: &World, key: &ObjectKey, refusal: &Refusal, _context: &Context) -> Outcome {
+    fn on_refusal(&self, world: &World, key: &ObjectKey, refusal: &Refusal, context: &Context) -> Outcome {
         let (verb, reason) = match refusal.action {
             Action::Create => ("create", "FailedCreate"),
             Action::Delete => ("delete", "FailedDelete"),
@@ -124,7 +124,7 @@ impl Controller for StatefulSetController {
         };
         Outcome {
             events: world.get::<StatefulSet>(key).map(event).into_iter().collect(),
-            ..Outcome::default()
+            ..self.reconcile(world, key, context).statuses()
         }
     }
 }

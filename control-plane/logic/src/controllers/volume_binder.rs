@@ -72,11 +72,11 @@ impl Controller for VolumeBinder {
             .collect()
     }
 
-    fn reconcile(&self, world: &World, key: &ObjectKey, _context: &Context) -> Outcome {
+    fn reconcile(&self, world: &World, key: &ObjectKey, context: &Context) -> Outcome {
         let outcome = if key.namespace.is_empty() {
             world.get(key).map(|found| volume::reconcile(world, found))
         } else {
-            world.get(key).map(|found| claim::reconcile(world, found))
+            world.get(key).map(|found| claim::reconcile(world, found, context.now))
         };
         outcome.unwrap_or_default()
     }

@@ -38,14 +38,13 @@ static NO_DEVICES: LazyLock<DeviceClaim> = LazyLock::new(DeviceClaim::default);
 /// A claim that has no devices yet.
 #[derive(Debug)]
 pub(crate) struct Demand<'w> {
-    /// The claim.
     pub(crate) claim: ObjectKey,
     /// All devices.
     pub(super) inventory: Arc<Inventory>,
     pub(super) uid: String,
     /// Alternatives of each request.
     pub(super) requests: Vec<Vec<Wanted<'w>>>,
-    /// What the claim asks for.
+    /// Requests and constraints of the claim.
     pub(super) spec: &'w DeviceClaim,
     /// Settings of the claim for drivers.
     pub(super) config: Vec<DeviceAllocationConfiguration>,
@@ -234,7 +233,7 @@ pub(super) fn search(criteria: &ExactDeviceRequest, inventory: &Inventory) -> Su
     }
 }
 
-/// True if the device itself allows the request, whoever else uses it.
+/// True if the device itself allows the request, regardless of other claims.
 fn suits(criteria: &ExactDeviceRequest, offer: Offer<'_>) -> bool {
     let is_tolerated = |taint| tolerates(&criteria.tolerations, taint);
     // The scheduler does not wait for conditions of devices.

@@ -5,19 +5,21 @@ use trireme_proto::api::{
     storage::v1::StorageClass,
 };
 
-use super::{Answer, text};
-use crate::{facts::pods, kind::metadata_of, limits::EXPLAINED_NAMES_MAX, object::ObjectKey, world::World};
+use super::{Explanation, text};
+use crate::{
+    facts::pods, kind::metadata_of, limits::EXPLAINED_NAMES_MAX, object::ObjectKey, storage::local_path, world::World,
+};
 
 /// Annotation of the class that claims without a class get.
 const IS_DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
 
-pub(super) fn why(world: &World, claim: &PersistentVolumeClaim) -> Answer {
+pub(super) fn why(world: &World, claim: &PersistentVolumeClaim) -> Explanation {
     let spec = claim.spec.clone().unwrap_or_default();
     let status = claim.status.clone().unwrap_or_default();
     match status.phase.as_str() {
-        "Bound" => return Answer::new(format!("is bound to volume {}", spec.volume_name)),
+        "Bound" => return Explanation::new(format!("is bound to volume {}", spec.volume_name)),
         "Lost" => {
-            return Answer::new(format!(
+            return Explanation::new(format!(
                 "has lost its volume: {} does not exist any more",
                 spec.volume_name
             ))
@@ -26,7 +28,7 @@ pub(super) fn why(world: &World, claim: &PersistentVolumeClaim) -> Answer {
         _ => {}
     }
     if !spec.volume_name.is_empty() {
-        return Answer::new(format!("is pending: volume {} does not accept it", spec.volume_name));
+        return Explanation::new(format!("is pending: volume {} does not accept it", spec.volume_name));
     }
     let classes: Vec<&StorageClass> = world.list::<StorageClass>("").collect();
     let names: Vec<String> = classes.iter().map(|class| metadata_of(*class).name.clone()).collect();
@@ -41,9 +43,9 @@ pub(super) fn why(world: &World, claim: &PersistentVolumeClaim) -> Answer {
             annotation.is_some_and(|value| value == "true")
         });
         return if has_default {
-            Answer::new("is pending: it gets the default storage class soon")
+            Explanation::new("is pending: it gets the default storage class soon")
         } else {
-            Answer::new("is pending: it names no storage class, and no class is the default")
+            Explanation::new("is pending: it names no storage class, and no class is the default")
                 .fact(known)
                 .help("set spec.storageClassName")
         };
@@ -53,26 +55,32 @@ pub(super) fn why(world: &World, claim: &PersistentVolumeClaim) -> Answer {
         if class_name.is_empty() || has_volume_of(world, class_name) {
             return without_provisioner(world, claim, class_name);
         }
-        return Answer::new(format!("is pending: there is no storage class {class_name}")).fact(known);
+        return Explanation::new(format!("is pending: there is no storage class {class_name}")).fact(known);
     };
+    if let Some(why) = local_path::refusal(claim, class).filter(|_| class.provisioner == local_path::PROVISIONER) {
+        return Explanation::new(format!(
+            "is pending: the storage class {class_name} cannot make its volume"
+        ))
+        .fact(why);
+    }
     let waits = class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer");
     let users: Vec<&Pod> = world
         .list::<Pod>(&metadata_of(claim).namespace)
         .filter(|pod| pods::is_active(pod) && uses(pod, &metadata_of(claim).name))
         .collect();
     if waits && users.is_empty() {
-        return Answer::new("is pending: it gets its volume on the node of the first pod that uses it")
+        return Explanation::new("is pending: it gets its volume on the node of the first pod that uses it")
             .fact("no pod uses it yet");
     }
     if waits && users.iter().all(|pod| !pods::is_bound(pod)) {
         let pod = &metadata_of(users[0]).name;
-        return Answer::new(format!("is pending: pod {pod}, which uses it, has no node yet"))
+        return Explanation::new(format!("is pending: pod {pod}, which uses it, has no node yet"))
             .help(format!("trireme why pod/{pod}"));
     }
     if class.provisioner == "kubernetes.io/no-provisioner" {
         return without_provisioner(world, claim, class_name);
     }
-    Answer::new(format!("is pending: {} has not made its volume yet", class.provisioner))
+    Explanation::new(format!("is pending: {} has not made its volume yet", class.provisioner))
         .fact("check that this provisioner runs")
 }
 
@@ -94,7 +102,7 @@ fn class_of(volume: &PersistentVolume) -> &str {
 }
 
 /// Explains a claim that only an existing volume can serve.
-fn without_provisioner(world: &World, claim: &PersistentVolumeClaim, class_name: &str) -> Answer {
+fn without_provisioner(world: &World, claim: &PersistentVolumeClaim, class_name: &str) -> Explanation {
     let spec = claim.spec.clone().unwrap_or_default();
     let size = |list: &std::collections::BTreeMap<String, trireme_proto::api::meta::v1::Quantity>| {
         let quantity = list.get("storage").cloned().unwrap_or_default();
@@ -112,13 +120,13 @@ fn without_provisioner(world: &World, claim: &PersistentVolumeClaim, class_name:
         .map(|volume| size(&volume.spec.clone().unwrap_or_default().capacity))
         .max();
     let answer = match largest {
-        None => Answer::new(format!("is pending: none of {all} volumes of its class is free")),
-        Some(largest) if largest < asked => Answer::new(format!(
+        None => Explanation::new(format!("is pending: none of {all} volumes of its class is free")),
+        Some(largest) if largest < asked => Explanation::new(format!(
             "is pending: every free volume is too small (largest {} of {} asked)",
             text::bytes(largest),
             text::bytes(asked)
         )),
-        Some(_) => Answer::new("is pending: no free volume has its access modes, volume mode and labels"),
+        Some(_) => Explanation::new("is pending: no free volume has its access modes, volume mode and labels"),
     };
     answer.help("create a PersistentVolume, or use a storage class that makes volumes")
 }

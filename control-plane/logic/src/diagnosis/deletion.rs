@@ -5,7 +5,7 @@ use trireme_proto::api::{
     meta::v1::{ObjectMeta, Time},
 };
 
-use super::{Answer, text};
+use super::{Explanation, text};
 use crate::{
     facts::{conditions, pods, times},
     human::duration_short,
@@ -35,7 +35,7 @@ const KNOWN_FINALIZERS: [(&str, &str); 7] = [
 ];
 
 /// Explains the deletion; `None` if the object is not being deleted.
-pub(super) fn why(world: &World, object: &dyn Object, now: Time) -> Option<Answer> {
+pub(super) fn why(world: &World, object: &dyn Object, now: Time) -> Option<Explanation> {
     let meta = object.metadata();
     let mut answer = of_metadata(meta, now)?;
     if let Some(namespace) = object.downcast_ref::<Namespace>() {
@@ -64,11 +64,11 @@ pub(super) fn why(world: &World, object: &dyn Object, now: Time) -> Option<Answe
 }
 
 /// Explains the deletion by the finalizers alone.
-pub(super) fn of_metadata(meta: &ObjectMeta, now: Time) -> Option<Answer> {
+pub(super) fn of_metadata(meta: &ObjectMeta, now: Time) -> Option<Explanation> {
     let deleted = meta.deletion_timestamp?;
     let since = duration_short(times::seconds_between(deleted, now).max(0));
     let Some((first, more)) = meta.finalizers.split_first() else {
-        return Some(Answer::new(format!("is being deleted for {since}")));
+        return Some(Explanation::new(format!("is being deleted for {since}")));
     };
     let cause = |finalizer: &String| {
         let known = KNOWN_FINALIZERS.iter().find(|(name, _)| name == finalizer);
@@ -77,7 +77,7 @@ pub(super) fn of_metadata(meta: &ObjectMeta, now: Time) -> Option<Answer> {
             None => format!("finalizer {finalizer}: the program that set it must remove it"),
         }
     };
-    let mut answer = Answer::new(format!("is being deleted for {since}, held by {}", cause(first)));
+    let mut answer = Explanation::new(format!("is being deleted for {since}, held by {}", cause(first)));
     answer.facts.extend(
         more.iter()
             .map(|finalizer| format!("also held by {}", cause(finalizer))),
@@ -91,7 +91,7 @@ pub(super) fn of_metadata(meta: &ObjectMeta, now: Time) -> Option<Answer> {
     Some(answer)
 }
 
-fn of_pod(world: &World, pod: &Pod, meta: &ObjectMeta, now: Time) -> Answer {
+fn of_pod(world: &World, pod: &Pod, meta: &ObjectMeta, now: Time) -> Explanation {
     let node_name = pods::spec(pod).node_name.as_str();
     // The deletion time of a pod is the end of its grace period.
     let left = meta
@@ -99,7 +99,7 @@ fn of_pod(world: &World, pod: &Pod, meta: &ObjectMeta, now: Time) -> Answer {
         .map_or(0, |end| times::seconds_between(now, end));
     if left > 0 {
         let grace = meta.deletion_grace_period_seconds.unwrap_or_default();
-        return Answer::new(format!(
+        return Explanation::new(format!(
             "is being deleted: its containers have {} more of {grace} s to stop",
             duration_short(left)
         ));
@@ -111,13 +111,13 @@ fn of_pod(world: &World, pod: &Pod, meta: &ObjectMeta, now: Time) -> Answer {
         conditions::find(&status.conditions, "Ready").is_some_and(|ready| ready.status == "True")
     });
     if is_ready {
-        return Answer::new(format!(
+        return Explanation::new(format!(
             "is being deleted: its grace period ended {late} ago, and node {node_name} has not confirmed yet that its \
              containers have stopped"
         ))
         .help(format!("see the log of the agent on {node_name}"));
     }
-    Answer::new(format!(
+    Explanation::new(format!(
         "is being deleted: node {node_name} does not answer, so nothing confirms that its containers have stopped"
     ))
     .help(format!(

@@ -1,12 +1,14 @@
 //! Answers why an object is pending, not ready or not deleted.
 //!
-//! The command line reads the objects that matter into a [`World`] and asks here. What is not in the world is not
+//! The command line reads the objects that matter into a [`World`] and asks here. An object outside the world is not
 //! mentioned, so an answer never fails for lack of permissions.
 
 mod claims;
 mod deletion;
 pub mod forecast;
+mod funnel;
 pub mod pods;
+pub mod relations;
 mod scheduling;
 pub mod services;
 mod text;
@@ -16,6 +18,7 @@ use serde_json::Value;
 use trireme_proto::{
     api::{
         apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet},
+        autoscaling::v2::HorizontalPodAutoscaler,
         batch::v1::{CronJob, Job},
         core::v1::{Event, Node, PersistentVolumeClaim, Pod, ReplicationController, Service},
         meta::v1::{ObjectMeta, Time},
@@ -23,6 +26,7 @@ use trireme_proto::{
     json::decode_value,
 };
 
+pub use self::funnel::{Funnel, FunnelStep};
 use crate::{
     facts::{conditions, times},
     kind::{Kind, metadata_of},
@@ -31,9 +35,9 @@ use crate::{
     world::World,
 };
 
-/// Answer to the question why an object is not as it should be.
+/// Reason why an object is not as it should be.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct Explanation {
     /// State and cause, to be read after the object's name: `is pending: 2 of 2 nodes lack memory`.
     pub summary: String,
     /// Further facts, one sentence each, the most important first.
@@ -42,6 +46,8 @@ pub struct Answer {
     pub log: Option<LogSource>,
     /// A step that helps; may be empty.
     pub help: String,
+    /// The nodes that each reason excludes, if the summary tells of a pod that fits on none.
+    pub funnel: Option<Funnel>,
 }
 
 /// Names the log of a container.
@@ -55,7 +61,7 @@ pub struct LogSource {
     pub is_previous: bool,
 }
 
-impl Answer {
+impl Explanation {
     fn new(summary: impl Into<String>) -> Self {
         Self {
             summary: summary.into(),
@@ -75,7 +81,7 @@ impl Answer {
 }
 
 /// Explains the state of an object. `world` holds it and the objects around it.
-pub fn why(world: &World, object: &dyn Object, now: Time) -> Answer {
+pub fn why(world: &World, object: &dyn Object, now: Time) -> Explanation {
     let mut answer = explain(world, object, now);
     if let Some(warning) = last_warning(world, object.metadata(), now) {
         answer.facts.push(warning);
@@ -83,7 +89,7 @@ pub fn why(world: &World, object: &dyn Object, now: Time) -> Answer {
     answer
 }
 
-fn explain(world: &World, object: &dyn Object, now: Time) -> Answer {
+fn explain(world: &World, object: &dyn Object, now: Time) -> Explanation {
     if let Some(answer) = deletion::why(world, object, now) {
         return answer;
     }
@@ -113,6 +119,8 @@ fn explain(world: &World, object: &dyn Object, now: Time) -> Answer {
         workloads::of_job(world, job, now)
     } else if let Some(cron_job) = object.downcast_ref::<CronJob>() {
         workloads::of_cron_job(cron_job, now)
+    } else if let Some(autoscaler) = object.downcast_ref::<HorizontalPodAutoscaler>() {
+        workloads::of_autoscaler(autoscaler)
     } else {
         by_conditions(&object.to_json_value().unwrap_or_default())
     }
@@ -120,7 +128,7 @@ fn explain(world: &World, object: &dyn Object, now: Time) -> Answer {
 
 /// Explains an object of a kind that this program does not know, from the fields that all kinds have, and from the objects
 /// that it owns.
-pub fn why_unknown(world: &World, object: &Value, now: Time) -> Answer {
+pub fn why_unknown(world: &World, object: &Value, now: Time) -> Explanation {
     let meta = object.get("metadata").cloned().unwrap_or_default();
     let meta = decode_value::<ObjectMeta>(&meta)
         .map(|decoded| decoded.value)
@@ -147,7 +155,7 @@ const POSITIVE_CONDITIONS: [&str; 7] = [
     "Healthy",
 ];
 
-fn by_conditions(object: &Value) -> Answer {
+fn by_conditions(object: &Value) -> Explanation {
     let conditions = object.pointer("/status/conditions").and_then(Value::as_array);
     let conditions = conditions.map(Vec::as_slice).unwrap_or_default();
     let field = |condition: &Value, name: &str| {
@@ -161,32 +169,32 @@ fn by_conditions(object: &Value) -> Answer {
     match failed {
         Some(condition) => {
             let reason = text::because(&field(condition, "reason"), &field(condition, "message"));
-            Answer::new(format!("is not {}{reason}", field(condition, "type").to_lowercase()))
+            Explanation::new(format!("is not {}{reason}", field(condition, "type").to_lowercase()))
         }
-        None => Answer::new("has no problem that its status tells of"),
+        None => Explanation::new("has no problem that its status tells of"),
     }
 }
 
-fn why_node(node: &Node, now: Time) -> Answer {
+fn why_node(node: &Node, now: Time) -> Explanation {
     let status = node.status.clone().unwrap_or_default();
     let spec = node.spec.clone().unwrap_or_default();
     let name = &metadata_of(node).name;
     let ready = conditions::find(&status.conditions, "Ready");
     let mut answer = match ready {
         Some(ready) if ready.status == "True" && spec.unschedulable => {
-            Answer::new("is ready, but cordoned: it gets no new pods").help(format!("trireme uncordon {name}"))
+            Explanation::new("is ready, but cordoned: it gets no new pods").help(format!("trireme uncordon {name}"))
         }
-        Some(ready) if ready.status == "True" => Answer::new("is ready"),
+        Some(ready) if ready.status == "True" => Explanation::new("is ready"),
         Some(ready) => {
             let since = ready.last_transition_time.map_or(String::new(), |since| {
                 format!(" for {}", crate::human::duration_between(since, now))
             });
             let reason = text::because(&ready.reason, &ready.message);
-            Answer::new(format!("is not ready{since}{reason}")).help(format!(
+            Explanation::new(format!("is not ready{since}{reason}")).help(format!(
                 "check that `trireme agent` runs on {name} and reaches a server"
             ))
         }
-        None => Answer::new("is not ready: its agent has not reported yet"),
+        None => Explanation::new("is not ready: its agent has not reported yet"),
     };
     // Every other condition of a node means pressure or a fault.
     for condition in status.conditions.iter().filter(|condition| condition.r#type != "Ready") {

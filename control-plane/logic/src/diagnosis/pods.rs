@@ -6,12 +6,12 @@ use trireme_proto::api::{
 };
 
 use super::{
-    Answer, LogSource,
+    Explanation, Funnel, LogSource,
     scheduling::{Verdict, Verdicts},
     text,
 };
 use crate::{
-    facts::{conditions, owners, pods, scheduling},
+    facts::{conditions, pods, scheduling},
     kind::metadata_of,
     object::ObjectKey,
     world::World,
@@ -33,6 +33,8 @@ pub struct Problem {
     pub log: Option<LogSource>,
     /// A step that helps; may be empty.
     pub help: String,
+    /// The nodes that each reason excludes, if the pod fits on none.
+    pub funnel: Option<Funnel>,
 }
 
 /// Order in which the containers of a pod explain its state: the first of the lowest kind counts.
@@ -53,19 +55,20 @@ pub fn problem(pod: &Pod) -> Option<Problem> {
     find_problem(pod, &Verdicts::default())
 }
 
-pub(super) fn why(world: &World, pod: &Pod, now: Time) -> Answer {
+pub(super) fn why(world: &World, pod: &Pod, now: Time) -> Explanation {
     let Some(problem) = find_problem(pod, &Verdicts::of(world, now)) else {
-        return Answer::new(if pods::is_finished(pod) {
+        return Explanation::new(if pods::is_finished(pod) {
             "has finished: all its containers have succeeded"
         } else {
             "is ready"
         });
     };
-    let mut answer = Answer {
+    let mut answer = Explanation {
         summary: format!("{}: {}", problem.state, problem.cause),
         facts: problem.facts,
         log: problem.log,
         help: problem.help,
+        funnel: problem.funnel,
     };
     let node_name = pods::spec(pod).node_name.as_str();
     let node = world.get::<Node>(&ObjectKey::new("", node_name));
@@ -80,7 +83,7 @@ pub(super) fn why(world: &World, pod: &Pod, now: Time) -> Answer {
     answer
 }
 
-pub(super) fn find_problem(pod: &Pod, verdicts: &Verdicts) -> Option<Problem> {
+pub(super) fn find_problem(pod: &Pod, verdicts: &Verdicts<'_>) -> Option<Problem> {
     let status = pods::status(pod);
     match status.phase.as_str() {
         "Succeeded" => return None,
@@ -118,6 +121,7 @@ fn problem_of(pod: &Pod, cause: impl Into<String>) -> Problem {
         facts: Vec::new(),
         log: None,
         help: String::new(),
+        funnel: None,
     }
 }
 
@@ -147,7 +151,7 @@ fn failure(pod: &Pod) -> Problem {
 }
 
 /// Explains why a pod has no node.
-fn unplaced(pod: &Pod, verdicts: &Verdicts) -> Problem {
+fn unplaced(pod: &Pod, verdicts: &Verdicts<'_>) -> Problem {
     let spec = pods::spec(pod);
     if !spec.scheduling_gates.is_empty() {
         let gates: Vec<String> = spec.scheduling_gates.iter().map(|gate| gate.name.clone()).collect();
@@ -157,8 +161,11 @@ fn unplaced(pod: &Pod, verdicts: &Verdicts) -> Problem {
             format!("it is not scheduled before its scheduling gates are removed: {gates}"),
         );
     }
-    match verdicts.get(&owners::key_of(pod)) {
-        Some(Verdict::Refused(reasons)) => problem_of(pod, reasons.clone()),
+    match verdicts.get(pod) {
+        Some(Verdict::Refused(reasons, funnel)) => Problem {
+            funnel,
+            ..problem_of(pod, reasons)
+        },
         Some(Verdict::Fits(node)) => {
             let mut problem = problem_of(pod, "the scheduler has not placed it yet");
             problem.facts.push(format!("it fits on node {node} now"));
@@ -174,7 +181,10 @@ fn unplaced(pod: &Pod, verdicts: &Verdicts) -> Problem {
         None => {
             let condition = pods::condition(pod, "PodScheduled").filter(|condition| condition.status == "False");
             let message = condition.map(|condition| condition.message.trim_end());
-            problem_of(pod, message.unwrap_or("the scheduler has not placed it yet"))
+            Problem {
+                funnel: message.and_then(Funnel::of_message),
+                ..problem_of(pod, message.unwrap_or("the scheduler has not placed it yet"))
+            }
         }
     }
 }
@@ -298,7 +308,7 @@ pub(super) struct Group {
 }
 
 /// Groups pods by their problems, the most frequent first.
-pub(super) fn groups<'a>(pods: impl Iterator<Item = &'a Pod>, verdicts: &Verdicts) -> Vec<Group> {
+pub(super) fn groups<'a>(pods: impl Iterator<Item = &'a Pod>, verdicts: &Verdicts<'_>) -> Vec<Group> {
     let mut groups: Vec<Group> = Vec::new();
     for pod in pods {
         let Some(problem) = find_problem(pod, verdicts) else {

@@ -1,6 +1,6 @@
 //! Explains with numbers why pods fit on no node, by a pass of the scheduler itself.
 
-use std::collections::BTreeMap;
+use std::{cell::RefCell, collections::BTreeMap};
 
 use trireme_proto::api::{
     core::v1::{Node, Pod},
@@ -8,9 +8,9 @@ use trireme_proto::api::{
 };
 use trireme_schema::text::{counted, number};
 
-use super::text;
+use super::{Funnel, FunnelStep, text};
 use crate::{
-    facts::{pods, scheduling::group_of, selectors, tolerations},
+    facts::{owners, pods, scheduling::group_of, selectors, tolerations},
     kind::metadata_of,
     limits::EXPLAINED_REASONS_MAX,
     object::ObjectKey,
@@ -20,19 +20,28 @@ use crate::{
 
 /// The scheduler's judgement of each pending pod, if the world has the nodes and their pods.
 #[derive(Debug, Default)]
-pub(super) struct Verdicts(BTreeMap<ObjectKey, Verdict>);
+pub(super) struct Verdicts<'w> {
+    world: Option<&'w World>,
+    /// The node of each pod that fits.
+    fitting: BTreeMap<ObjectKey, String>,
+    refused: BTreeMap<ObjectKey, Reasons>,
+    /// Text about how many pods of each group exist or fit.
+    groups: BTreeMap<ObjectKey, String>,
+    /// The last explained pod. An explanation reads all nodes, and the replicas of a workload share it.
+    last: RefCell<Option<(ObjectKey, Verdict)>>,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The pod fits on this node.
     Fits(String),
-    /// The pod fits on no node, for these reasons.
-    Refused(String),
+    /// The pod fits on no node, for these reasons. The funnel is missing if no node could help.
+    Refused(String, Option<Funnel>),
 }
 
-impl Verdicts {
+impl<'w> Verdicts<'w> {
     /// Judges all pending pods of the world together, as the leader does.
-    pub(super) fn of(world: &World, now: Time) -> Self {
+    pub(super) fn of(world: &'w World, now: Time) -> Self {
         if world.count::<Node>() == 0 {
             return Self::default();
         }
@@ -43,53 +52,75 @@ impl Verdicts {
         };
         let decisions = schedule(world, &options);
         let fitting = decisions.bindings.into_iter().chain(decisions.waiting);
-        let fitting = fitting.map(|binding| (binding.pod, Verdict::Fits(binding.node)));
-        let groups = decisions
-            .groups
-            .iter()
-            .map(|report| (&report.group, report.message.as_str()));
-        let groups: BTreeMap<&ObjectKey, &str> = groups.collect();
-        let refused = decisions.unschedulable.into_iter().filter_map(|refused| {
-            let pod = world.get::<Pod>(&refused.pod)?;
-            let of_group = group_of(pod).and_then(|group| groups.get(&group).copied());
-            let text = explain(world, pod, &refused.reasons, of_group.unwrap_or_default());
-            Some((refused.pod, Verdict::Refused(text)))
-        });
-        Self(fitting.chain(refused).collect())
+        let (refused, groups) = (decisions.unschedulable.into_iter(), decisions.groups.into_iter());
+        Self {
+            world: Some(world),
+            fitting: fitting.map(|binding| (binding.pod, binding.node)).collect(),
+            refused: refused.map(|refused| (refused.pod, refused.reasons)).collect(),
+            groups: groups.map(|report| (report.group, report.message)).collect(),
+            last: RefCell::default(),
+        }
     }
 
-    pub(super) fn get(&self, pod: &ObjectKey) -> Option<&Verdict> {
-        self.0.get(pod)
+    pub(super) fn get(&self, pod: &Pod) -> Option<Verdict> {
+        let (world, key) = (self.world?, owners::key_of(pod));
+        let Some(reasons) = self.refused.get(&key) else {
+            return self.fitting.get(&key).cloned().map(Verdict::Fits);
+        };
+        let is_alike = |other: &ObjectKey| {
+            let asks_the_same = world.get::<Pod>(other).is_some_and(|other| ask_the_same(other, pod));
+            asks_the_same && self.refused.get(other) == Some(reasons)
+        };
+        let mut last = self.last.borrow_mut();
+        if let Some((_, verdict)) = last.as_ref().filter(|(other, _)| is_alike(other)) {
+            return Some(verdict.clone());
+        }
+        let of_group = group_of(pod).and_then(|group| self.groups.get(&group));
+        let verdict = explain(world, pod, reasons, of_group.map_or("", String::as_str));
+        *last = Some((key, verdict.clone()));
+        Some(verdict)
     }
+}
+
+/// True if two pods agree in all that an explanation reads of them.
+fn ask_the_same(one: &Pod, other: &Pod) -> bool {
+    let (first, second) = (pods::spec(one), pods::spec(other));
+    first.tolerations == second.tolerations
+        && first.node_selector == second.node_selector
+        && group_of(one) == group_of(other)
+        && PodRequest::of(one).resources == PodRequest::of(other).resources
 }
 
 /// `of 5,000 nodes 4,000 lack memory (largest free 1.2 GiB of 2 GiB asked) and 1,000 are tainted gpu`. `of_group` says how many
 /// pods of its group exist or fit.
-fn explain(world: &World, pod: &Pod, reasons: &Reasons, of_group: &str) -> String {
+fn explain(world: &World, pod: &Pod, reasons: &Reasons, of_group: &str) -> Verdict {
     let (of_pod, of_nodes): (Vec<_>, Vec<_>) = reasons.counts().iter().partition(|(reason, _)| reason.is_of_pod());
     let is_of_claims = |(reason, _): &&(&FilterReason, &usize)| matches!(reason, FilterReason::Claims { .. });
     if let Some((claims, _)) = of_pod.iter().find(is_of_claims) {
         // Nodes matter only once the claims are ready.
-        return claims.to_string();
+        return Verdict::Refused(claims.to_string(), None);
     }
     let mut parts: Vec<String> = of_pod.iter().map(|(reason, _)| reason.to_string()).collect();
     if !of_group.is_empty() {
         parts.push(of_group.to_owned());
     }
-    if !of_nodes.is_empty() {
-        parts.push(explain_nodes(world, pod, of_nodes));
-    }
-    parts.join(": ")
+    let steps = of_nodes.into_iter();
+    let steps = steps.map(|(reason, count)| (phrase(world, pod, reason, *count == 1), *count));
+    let funnel = Funnel::new(world.count::<Node>(), steps);
+    parts.extend(funnel.as_ref().map(sentence));
+    // The nodes of a group's pod can be too few although some fit.
+    Verdict::Refused(parts.join(": "), funnel.filter(Funnel::excludes_all))
 }
 
-fn explain_nodes(world: &World, pod: &Pod, mut counts: Vec<(&FilterReason, &usize)>) -> String {
+fn sentence(funnel: &Funnel) -> String {
+    let mut steps: Vec<&FunnelStep> = funnel.steps.iter().collect();
     // The sort is stable, so equal counts stay in the order of the reasons.
-    counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    let parts: Vec<String> = counts
+    steps.sort_by_key(|step| std::cmp::Reverse(step.excluded));
+    let parts: Vec<String> = steps
         .into_iter()
-        .map(|(reason, count)| format!("{} {}", number(*count), phrase(world, pod, reason, *count == 1)))
+        .map(|step| format!("{} {}", number(step.excluded), step.text))
         .collect();
-    let nodes = counted(world.count::<Node>(), "node");
+    let nodes = counted(funnel.nodes, "node");
     format!("of {nodes} {}", text::list(&parts, EXPLAINED_REASONS_MAX))
 }
 

@@ -8,7 +8,7 @@ use trireme_proto::api::{
     networking::v1::NetworkPolicy,
 };
 
-use super::{Answer, pods::problem, text};
+use super::{Explanation, pods::problem, text};
 use crate::{
     facts::{endpoint_slices::SERVICE_NAME, owners, pods, selectors},
     kind::metadata_of,
@@ -173,10 +173,10 @@ fn why_missing(spec: &ServiceSpec, pod: &Pod) -> String {
     "missing: its endpoint is not written yet, or its node was deleted".to_owned()
 }
 
-pub(super) fn why(world: &World, service: &Service) -> Answer {
+pub(super) fn why(world: &World, service: &Service) -> Explanation {
     let spec = service.spec.clone().unwrap_or_default();
     if spec.r#type == "ExternalName" {
-        return Answer::new(format!("is only a name for {}", spec.external_name));
+        return Explanation::new(format!("is only a name for {}", spec.external_name));
     }
     let endpoints = endpoints(world, service);
     let (total, ready) = (
@@ -184,7 +184,7 @@ pub(super) fn why(world: &World, service: &Service) -> Answer {
         endpoints.iter().filter(|endpoint| endpoint.is_ready).count(),
     );
     if total == 0 && spec.selector.is_empty() {
-        return Answer::new("has no endpoints: it has no selector, and no EndpointSlice names it");
+        return Explanation::new("has no endpoints: it has no selector, and no EndpointSlice names it");
     }
     if total == 0 {
         let selector: Vec<String> = spec
@@ -192,13 +192,13 @@ pub(super) fn why(world: &World, service: &Service) -> Answer {
             .iter()
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
-        return Answer::new(format!(
+        return Explanation::new(format!(
             "has no endpoints: no pod has the labels {}",
             selector.join(",")
         ))
         .help("trireme get pods --show-labels");
     }
-    let mut answer = Answer::new(match (ready, total) {
+    let mut answer = Explanation::new(match (ready, total) {
         (1, 1) => "answers: its endpoint is ready".to_owned(),
         (0, 1) => "does not answer: its endpoint is not ready".to_owned(),
         (0, _) => format!("does not answer: none of {total} endpoints is ready"),

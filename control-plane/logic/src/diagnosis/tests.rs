@@ -127,6 +127,13 @@ fn a_pod_that_fits_nowhere_is_told_in_numbers() {
         "is pending: of 1,003 nodes 1,000 lack memory (largest free 1.5 GiB of 2 GiB asked), 2 are tainted gpu and 1 is \
          cordoned"
     );
+    let funnel = why(&world, &big, at(0)).funnel.expect("a funnel");
+    let steps: Vec<_> = funnel
+        .steps
+        .iter()
+        .map(|step| (step.excluded, step.remaining))
+        .collect();
+    assert_eq!((funnel.nodes, steps), (1_003, vec![(1, 1_002), (2, 1_000), (1_000, 0)]));
     let small = mk_pod("default", "small");
     add(&mut world, small.clone());
     assert!(told(&world, &small).starts_with("is pending: the scheduler has not placed it yet\nit fits on node n"));
@@ -512,5 +519,38 @@ fn unknown_kinds_are_explained_by_what_they_own() {
     assert_eq!(
         why_unknown(&world, &site, at(0)).facts,
         ["deployment/web has no pods, because it is scaled to 0"]
+    );
+}
+
+#[test]
+fn what_can_never_work_is_named() {
+    let mut world = World::new();
+    add(&mut world, crate::storage::local_path::storage_class());
+    let claim: PersistentVolumeClaim = from_json(&json!({"metadata": {"name": "data", "namespace": "default"},
+        "spec": {"storageClassName": "local-path", "accessModes": ["ReadWriteMany"]}}));
+    assert_eq!(
+        told(&world, &claim),
+        "is pending: the storage class local-path cannot make its volume\n\
+         NodePath only supports ReadWriteOnce and ReadWriteOncePod access modes"
+    );
+    let cron: CronJob = from_json(&json!({"metadata": {"name": "leap"}, "spec": {"schedule": "0 0 30 2 *"}}));
+    assert_eq!(
+        told(&world, &cron),
+        "never starts a job: no day matches the schedule \"0 0 30 2 *\""
+    );
+    let autoscaler = |active: &str| {
+        from_json::<HorizontalPodAutoscaler>(&json!({"metadata": {"name": "web"}, "status": {
+            "currentReplicas": 3, "desiredReplicas": 3, "conditions": [
+                {"type": "ScalingActive", "status": active, "reason": "NoMetric", "message": "missing request"},
+                {"type": "ScalingLimited", "status": "True", "message": "at the maximum"},
+        ]}}))
+    };
+    assert_eq!(
+        told(&world, &autoscaler("False")),
+        "does not scale: NoMetric: missing request"
+    );
+    assert_eq!(
+        told(&world, &autoscaler("True")),
+        "wants a size of 3, and its target has 3\nat the maximum"
     );
 }

@@ -1,7 +1,9 @@
 //! Explains why a workload has fewer pods than it should, from the pods that it controls.
 
+use jiff::tz::{TimeZone, TimeZoneDatabase};
 use trireme_proto::api::{
     apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet},
+    autoscaling::v2::HorizontalPodAutoscaler,
     batch::v1::{CronJob, Job},
     core::v1::{Pod, ReplicationController},
     meta::v1::Time,
@@ -9,12 +11,13 @@ use trireme_proto::api::{
 use trireme_schema::text::{counted, number};
 
 use super::{
-    Answer,
+    Explanation,
     pods::{Group, groups},
     scheduling::Verdicts,
     text, title,
 };
 use crate::{
+    cron::Schedule,
     facts::{conditions, owners, pods},
     human::duration_between,
     kind::metadata_of,
@@ -49,27 +52,28 @@ impl Counts {
 }
 
 /// Explains the pods of a workload.
-fn of_pods<'w>(world: &'w World, counts: &Counts, pods: impl Iterator<Item = &'w Pod>, now: Time) -> Answer {
+fn of_pods<'w>(world: &'w World, counts: &Counts, pods: impl Iterator<Item = &'w Pod>, now: Time) -> Explanation {
     let wanted = counts.wanted;
     if !counts.is_observed {
-        return Answer::new("has changed, and its controller has not looked at it yet")
+        return Explanation::new("has changed, and its controller has not looked at it yet")
             .help("`trireme cluster status` shows whether a server leads");
     }
     if wanted == 0 {
-        return Answer::new("has no pods, because it is scaled to 0");
+        return Explanation::new("has no pods, because it is scaled to 0");
     }
     if counts.available >= wanted && counts.outdated <= 0 {
-        return Answer::new(format!("is complete: {}", counts.describe()));
+        return Explanation::new(format!("is complete: {}", counts.describe()));
     }
     let active: Vec<&Pod> = pods.filter(|pod| pods::is_active(pod)).collect();
     let groups = groups(active.iter().copied(), &Verdicts::of(world, now));
-    let mut answer = Answer::new(format!(
+    let mut answer = Explanation::new(format!(
         "is not complete: {}{}",
         counts.describe(),
         groups.first().map_or(String::new(), |group| cause(group, true))
     ));
     if let Some(first) = groups.first() {
         answer.log.clone_from(&first.problem.log);
+        answer.funnel.clone_from(&first.problem.funnel);
         answer.help = if first.problem.help.is_empty() {
             format!("trireme why pod/{}", first.names[0])
         } else {
@@ -101,7 +105,7 @@ fn cause(group: &Group, is_after_text: bool) -> String {
 }
 
 /// Adds a condition that is true and tells of a failure.
-fn with_failure(mut answer: Answer, failure: Option<(&str, &str)>) -> Answer {
+fn with_failure(mut answer: Explanation, failure: Option<(&str, &str)>) -> Explanation {
     if let Some((reason, message)) = failure {
         let because = text::because(reason, message);
         answer.facts.insert(0, format!("pods cannot be created{because}"));
@@ -109,7 +113,7 @@ fn with_failure(mut answer: Answer, failure: Option<(&str, &str)>) -> Answer {
     answer
 }
 
-pub(super) fn of_deployment(world: &World, deployment: &Deployment, now: Time) -> Answer {
+pub(super) fn of_deployment(world: &World, deployment: &Deployment, now: Time) -> Explanation {
     let spec = deployment.spec.clone().unwrap_or_default();
     let status = deployment.status.clone().unwrap_or_default();
     let meta = metadata_of(deployment);
@@ -156,7 +160,7 @@ fn revision(set: &ReplicaSet) -> i64 {
     revision.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-pub(super) fn of_replica_set(world: &World, set: &ReplicaSet, now: Time) -> Answer {
+pub(super) fn of_replica_set(world: &World, set: &ReplicaSet, now: Time) -> Explanation {
     let status = set.status.clone().unwrap_or_default();
     let meta = metadata_of(set);
     let counts = Counts {
@@ -173,7 +177,7 @@ pub(super) fn of_replica_set(world: &World, set: &ReplicaSet, now: Time) -> Answ
     )
 }
 
-pub(super) fn of_replication_controller(world: &World, controller: &ReplicationController, now: Time) -> Answer {
+pub(super) fn of_replication_controller(world: &World, controller: &ReplicationController, now: Time) -> Explanation {
     let status = controller.status.clone().unwrap_or_default();
     let meta = metadata_of(controller);
     let counts = Counts {
@@ -190,7 +194,7 @@ pub(super) fn of_replication_controller(world: &World, controller: &ReplicationC
     )
 }
 
-pub(super) fn of_stateful_set(world: &World, set: &StatefulSet, now: Time) -> Answer {
+pub(super) fn of_stateful_set(world: &World, set: &StatefulSet, now: Time) -> Explanation {
     let spec = set.spec.clone().unwrap_or_default();
     let status = set.status.clone().unwrap_or_default();
     let meta = metadata_of(set);
@@ -215,7 +219,7 @@ pub(super) fn of_stateful_set(world: &World, set: &StatefulSet, now: Time) -> An
     answer
 }
 
-pub(super) fn of_daemon_set(world: &World, set: &DaemonSet, now: Time) -> Answer {
+pub(super) fn of_daemon_set(world: &World, set: &DaemonSet, now: Time) -> Explanation {
     let status = set.status.clone().unwrap_or_default();
     let meta = metadata_of(set);
     let strategy = set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref());
@@ -231,12 +235,12 @@ pub(super) fn of_daemon_set(world: &World, set: &DaemonSet, now: Time) -> Answer
         ..Counts::default()
     };
     if counts.is_observed && counts.wanted == 0 {
-        return Answer::new("has no pods, because no node matches its node selector, affinity and tolerations");
+        return Explanation::new("has no pods, because no node matches its node selector, affinity and tolerations");
     }
     of_pods(world, &counts, world.controlled_by::<Pod>(&meta.uid), now)
 }
 
-pub(super) fn of_job(world: &World, job: &Job, now: Time) -> Answer {
+pub(super) fn of_job(world: &World, job: &Job, now: Time) -> Explanation {
     let spec = job.spec.clone().unwrap_or_default();
     let status = job.status.clone().unwrap_or_default();
     let meta = metadata_of(job);
@@ -246,7 +250,7 @@ pub(super) fn of_job(world: &World, job: &Job, now: Time) -> Answer {
     };
     let succeeded = status.succeeded;
     if condition("Complete").is_some() {
-        return Answer::new(format!(
+        return Explanation::new(format!(
             "is complete: {} succeeded",
             counted(usize::try_from(succeeded).unwrap_or(0), "pod")
         ));
@@ -254,12 +258,12 @@ pub(super) fn of_job(world: &World, job: &Job, now: Time) -> Answer {
     let pods: Vec<&Pod> = world.controlled_by::<Pod>(&meta.uid).collect();
     let all = groups(pods.iter().copied(), &Verdicts::of(world, now));
     let mut answer = if let Some(failed) = condition("Failed").or_else(|| condition("FailureTarget")) {
-        Answer::new(format!("has failed{}", text::because(&failed.reason, &failed.message)))
+        Explanation::new(format!("has failed{}", text::because(&failed.reason, &failed.message)))
     } else if spec.suspend == Some(true) {
-        Answer::new("is suspended").help(format!("set spec.suspend to false with `trireme edit {}`", title(job)))
+        Explanation::new("is suspended").help(format!("set spec.suspend to false with `trireme edit {}`", title(job)))
     } else {
         let wanted = spec.completions.or(spec.parallelism).unwrap_or(1);
-        Answer::new(format!(
+        Explanation::new(format!(
             "is not complete: {succeeded} of {} succeeded; running: {}, failed: {}",
             counted(usize::try_from(wanted).unwrap_or(0), "pod"),
             status.active,
@@ -269,11 +273,16 @@ pub(super) fn of_job(world: &World, job: &Job, now: Time) -> Answer {
     answer.facts.extend(all.iter().map(|group| cause(group, false)));
     if let Some(first) = all.first() {
         answer.log.clone_from(&first.problem.log);
+        answer.funnel.clone_from(&first.problem.funnel);
     }
-    answer
+    let failure = condition("ReplicaFailure");
+    with_failure(
+        answer,
+        failure.map(|found| (found.reason.as_str(), found.message.as_str())),
+    )
 }
 
-pub(super) fn of_cron_job(cron_job: &CronJob, now: Time) -> Answer {
+pub(super) fn of_cron_job(cron_job: &CronJob, now: Time) -> Explanation {
     let spec = cron_job.spec.clone().unwrap_or_default();
     let status = cron_job.status.clone().unwrap_or_default();
     let last = status.last_schedule_time.map_or_else(
@@ -282,9 +291,14 @@ pub(super) fn of_cron_job(cron_job: &CronJob, now: Time) -> Answer {
     );
     let answer = if spec.suspend == Some(true) {
         let help = format!("set spec.suspend to false with `trireme edit {}`", title(cron_job));
-        Answer::new(format!("is suspended; {last}")).help(help)
+        Explanation::new(format!("is suspended; {last}")).help(help)
+    } else if has_no_time(&spec.schedule, spec.time_zone.as_deref(), now) {
+        Explanation::new(format!(
+            "never starts a job: no day matches the schedule {:?}",
+            spec.schedule
+        ))
     } else {
-        Answer::new(format!("starts jobs by the schedule {:?}; {last}", spec.schedule))
+        Explanation::new(format!("starts jobs by the schedule {:?}; {last}", spec.schedule))
     };
     let active: Vec<String> = status.active.iter().map(|job| format!("job/{}", job.name)).collect();
     if active.is_empty() {
@@ -295,5 +309,35 @@ pub(super) fn of_cron_job(cron_job: &CronJob, now: Time) -> Answer {
     if spec.concurrency_policy == "Forbid" {
         return answer.fact("no further job starts before that, since `concurrencyPolicy` is Forbid");
     }
+    answer
+}
+
+/// True if a schedule has no further time, such as one for 30 February.
+fn has_no_time(schedule: &str, zone: Option<&str>, now: Time) -> bool {
+    let zone = zone.and_then(|name| TimeZoneDatabase::bundled().get(name).ok());
+    let zone = zone.unwrap_or(TimeZone::UTC);
+    let schedule = schedule.parse::<Schedule>();
+    schedule.is_ok_and(|schedule| schedule.next_after(now.seconds, &zone).is_none())
+}
+
+pub(super) fn of_autoscaler(autoscaler: &HorizontalPodAutoscaler) -> Explanation {
+    let status = autoscaler.status.clone().unwrap_or_default();
+    let find = |name: &str| conditions::find(&status.conditions, name);
+    let mut needed = ["AbleToScale", "ScalingActive"].into_iter().filter_map(find);
+    if let Some(failed) = needed.find(|condition| condition.status == "False") {
+        return Explanation::new(format!(
+            "does not scale{}",
+            text::because(&failed.reason, &failed.message)
+        ));
+    }
+    if find("ScalingActive").is_none() {
+        return Explanation::new("has no metrics yet");
+    }
+    let (desired, current) = (status.desired_replicas, status.current_replicas);
+    let mut answer = Explanation::new(format!("wants a size of {desired}, and its target has {current}"));
+    let stabilized = find("AbleToScale").filter(|able| able.reason.ends_with("Stabilized"));
+    let limited = find("ScalingLimited").filter(|limited| limited.status == "True");
+    let limits = stabilized.into_iter().chain(limited);
+    answer.facts.extend(limits.map(|limit| limit.message.clone()));
     answer
 }

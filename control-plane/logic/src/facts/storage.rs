@@ -134,6 +134,11 @@ pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
     !claim_spec(claim).volume_name.is_empty() && metadata_of(claim).annotations.contains_key(BIND_COMPLETED)
 }
 
+/// True if the claim was bound, and its volume is gone.
+pub fn is_lost(claim: &PersistentVolumeClaim) -> bool {
+    claim.status.as_ref().is_some_and(|status| status.phase == "Lost")
+}
+
 /// Returns the key of the claim that a volume is bound to or reserved for.
 pub fn claim_key_of(volume: &PersistentVolume) -> Option<ObjectKey> {
     let reference = volume_spec(volume).claim_ref.as_ref()?;

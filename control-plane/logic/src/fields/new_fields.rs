@@ -217,6 +217,11 @@ impl SerializeSeq for WalkItems {
     fn serialize_element<T: ?Sized + Serialize>(&mut self, value: &T) -> Result<(), Error> {
         self.is_empty = false;
         match self.walk.of_type {
+            // The walk does not enter an atomic item, so it would not find the keys.
+            Type::Keyed { .. } if matches!(self.walk.of_type.item(), Type::Leaf) => {
+                let name = self.walk.of_type.name_item(&serde_json::to_value(value)?);
+                self.nodes.extend(name.ok().map(|name| (name, Node::leaf())));
+            }
             Type::Keyed { keys, item } => {
                 let walked = value.serialize(Walk {
                     of_type: self.walk.of_type.item(),

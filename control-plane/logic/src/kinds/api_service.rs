@@ -34,7 +34,7 @@ impl Kind for ApiService {
         subresources: &["status"],
         columns: &[
             column("Service", "Service of the API server."),
-            column("Available", "Whether the API server answers."),
+            column("Available", "True if the API server answers."),
             AGE,
         ],
         selectable_fields: &[],

@@ -21,10 +21,7 @@ impl Kind for ConfigMap {
         categories: &[],
         namespaced: true,
         subresources: &[],
-        columns: &[
-            column("Data", "How many entries there are.").of(CellType::IntegerInText),
-            AGE,
-        ],
+        columns: &[column("Data", "Number of entries.").of(CellType::IntegerInText), AGE],
         selectable_fields: &[],
         name_rule: NameRule::DnsSubdomain,
     };

@@ -36,7 +36,7 @@ impl Kind for CronJob {
         columns: &[
             column("Schedule", "When jobs start."),
             column("Timezone", "The time zone of the schedule."),
-            column("Suspend", "Whether no jobs start at present."),
+            column("Suspend", "True if no jobs start at present."),
             column("Active", "Jobs that run.").of(CellType::Integer),
             column("Last Schedule", "Time since a job was last made."),
             AGE,

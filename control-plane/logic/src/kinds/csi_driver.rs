@@ -34,14 +34,14 @@ impl Kind for CsiDriver {
         columns: &[
             column(
                 "AttachRequired",
-                "Whether volumes are attached before they are mounted.",
+                "True if volumes are attached before they are mounted.",
             )
             .of(CellType::Boolean),
-            column("PodInfoOnMount", "Whether it is told for which pod it mounts.").of(CellType::Boolean),
-            column("StorageCapacity", "Whether the scheduler considers its capacity.").of(CellType::Boolean),
+            column("PodInfoOnMount", "True if the driver is told for which pod it mounts.").of(CellType::Boolean),
+            column("StorageCapacity", "True if the scheduler considers its capacity.").of(CellType::Boolean),
             column("TokenRequests", "For whom it is given tokens."),
-            column("RequiresRepublish", "Whether mounts are published again."),
-            column("Modes", "How volumes of it may live."),
+            column("RequiresRepublish", "True if mounts are published again."),
+            column("Modes", "Lifecycle modes of its volumes."),
             AGE,
         ],
         selectable_fields: &[],

@@ -30,7 +30,7 @@ impl Kind for CsiNode {
         namespaced: false,
         subresources: &[],
         columns: &[
-            column("Drivers", "How many drivers the node has.").of(CellType::Integer),
+            column("Drivers", "Number of drivers on the node.").of(CellType::Integer),
             AGE,
         ],
         selectable_fields: &[],

@@ -25,7 +25,7 @@ impl Kind for CsiStorageCapacity {
         subresources: &[],
         columns: &[
             column("StorageClassName", "The class of the volumes."),
-            column("Capacity", "How much storage is free."),
+            column("Capacity", "Free storage."),
         ],
         selectable_fields: &[],
         name_rule: NameRule::DnsSubdomain,

@@ -38,7 +38,7 @@ impl Kind for EndpointSlice {
         namespaced: true,
         subresources: &[],
         columns: &[
-            column("AddressType", "What kind of addresses the slice holds."),
+            column("AddressType", "Type of the addresses in the slice."),
             column("Ports", "The ports of its endpoints."),
             column("Endpoints", "Its first addresses."),
             AGE,

@@ -53,7 +53,7 @@ impl Kind for FlowSchema {
             column("MatchingPrecedence", "Position among the schemas.").of(CellType::IntegerInText),
             column("DistinguisherMethod", "Rule that splits the requests into flows."),
             AGE,
-            column("MissingPL", "Whether the priority level does not exist."),
+            column("MissingPL", "True if the priority level does not exist."),
         ],
         selectable_fields: &[],
         name_rule: NameRule::DnsSubdomain,

@@ -46,7 +46,7 @@ impl Kind for Ingress {
         columns: &[
             column("Class", "Its class."),
             column("Hosts", "The hosts that its rules are about."),
-            column("Address", "How it is reached."),
+            column("Address", "Addresses at which it is reached."),
             column("Ports", "The ports it is served on."),
             AGE,
         ],

@@ -20,7 +20,7 @@ impl Kind for Lease {
         categories: &[],
         namespaced: true,
         subresources: &[],
-        columns: &[column("Holder", "Who holds the lease."), AGE],
+        columns: &[column("Holder", "Holder of the lease."), AGE],
         selectable_fields: &[],
         name_rule: NameRule::DnsSubdomain,
     };

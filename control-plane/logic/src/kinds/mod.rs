@@ -19,7 +19,7 @@ mod csi_driver;
 mod csi_node;
 mod csi_storage_capacity;
 pub mod custom;
-pub mod custom_resource_definition;
+pub(crate) mod custom_resource_definition;
 mod daemon_set;
 mod deployment;
 mod device_class;
@@ -92,7 +92,7 @@ pub(crate) use self::flow_schema::DANGLING;
 pub(crate) use self::workload::template_with_defaults;
 pub use self::{
     catalogue::{AggregatedApi, Catalogue, CustomResource},
-    metrics::{METRICS, is_metrics, metrics_by_resource, node_metrics, pod_metrics},
+    metrics::{METRICS, component_statuses, is_metrics, metrics_by_resource, node_metrics, pod_metrics},
     reviews::{REVIEWS, TOKEN_REQUEST, review_by_resource},
     storage_key::{REGISTRY_PREFIX, namespace_prefix, object_key, parse_storage_key, storage_key, storage_prefix},
 };
@@ -246,6 +246,21 @@ pub fn needs_version(info: &KindInfo) -> bool {
     info.is_custom()
         || is_same(info, &api::apiextensions::v1::CustomResourceDefinition::INFO)
         || is_same(info, &api::certificates::v1beta1::ClusterTrustBundle::INFO)
+}
+
+/// True if an update creates an object that does not exist, as in Kubernetes.
+pub fn is_created_by_update(info: &KindInfo) -> bool {
+    matches!(
+        (info.group, info.kind),
+        ("", "Endpoints" | "Event" | "LimitRange" | "Service")
+            | ("coordination.k8s.io", "Lease")
+            | ("events.k8s.io", "Event")
+            | ("node.k8s.io", "RuntimeClass")
+            | (
+                "rbac.authorization.k8s.io",
+                "ClusterRole" | "ClusterRoleBinding" | "Role" | "RoleBinding"
+            )
+    )
 }
 
 /// Returns the deprecation warning of a kind. Clients receive it with every response.

@@ -14,8 +14,6 @@ use crate::{
 
 /// Label with the namespace's own name, for selectors.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
-/// Label with the pod security level that is enforced.
-const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
 /// Finalizer that keeps a namespace until it is empty.
 const FINALIZER: &str = "kubernetes";
 
@@ -30,7 +28,7 @@ impl Kind for Namespace {
         categories: &[],
         namespaced: false,
         subresources: &["status", "finalize"],
-        columns: &[column("Status", "Whether the namespace is in use or ending."), AGE],
+        columns: &[column("Status", "Phase of the namespace: Active or Terminating."), AGE],
         selectable_fields: &["status.phase"],
         name_rule: NameRule::DnsLabel,
     };
@@ -89,21 +87,6 @@ impl Kind for Namespace {
             }
             (false, phase) => errors.invalid(phase, "may only be 'Active' if `deletionTimestamp` is empty"),
         });
-    }
-
-    fn warnings(&self, old: Option<&Self>) -> Vec<String> {
-        let level_of = |namespace: &Self| metadata_of(namespace).labels.get(ENFORCE_LABEL).cloned();
-        let level = level_of(self);
-        let asked = level.filter(|level| level != "privileged" && old.and_then(level_of).as_ref() != Some(level));
-        asked
-            .map(|level| {
-                format!(
-                    "metadata.labels[{ENFORCE_LABEL}]: stored, but not enforced in this cluster yet: pods that are not \
-                     {level:?} are let in"
-                )
-            })
-            .into_iter()
-            .collect()
     }
 
     fn cells(&self, now: Time) -> Vec<String> {

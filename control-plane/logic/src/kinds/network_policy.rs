@@ -33,7 +33,10 @@ impl Kind for NetworkPolicy {
         categories: &[],
         namespaced: true,
         subresources: &[],
-        columns: &[column("Pod-Selector", "Which pods it is about."), AGE],
+        columns: &[
+            column("Pod-Selector", "Selector of the pods that the policy applies to."),
+            AGE,
+        ],
         selectable_fields: &[],
         name_rule: NameRule::DnsSubdomain,
     };

@@ -35,7 +35,7 @@ impl Kind for Node {
         namespaced: false,
         subresources: &["status", "proxy"],
         columns: &[
-            column("Status", "Whether the node is ready, and whether it takes pods."),
+            column("Status", "Readiness of the node, and its availability for new pods."),
             column("Roles", "The node's roles, from its labels."),
             AGE,
             column("Version", "The version of the node's agent."),
@@ -43,7 +43,7 @@ impl Kind for Node {
             wide("External-IP", "The node's address for others."),
             wide("OS-Image", "The node's operating system."),
             wide("Kernel-Version", "The node's kernel."),
-            wide("Container-Runtime", "What runs the node's containers."),
+            wide("Container-Runtime", "Container runtime of the node."),
         ],
         selectable_fields: &["spec.unschedulable"],
         name_rule: NameRule::DnsSubdomain,

@@ -30,9 +30,9 @@ impl Kind for PodDisruptionBudget {
         namespaced: true,
         subresources: &["status"],
         columns: &[
-            column("Min Available", "How many pods must stay available."),
-            column("Max Unavailable", "How many pods may be unavailable."),
-            column("Allowed Disruptions", "How many pods may be evicted now.").of(CellType::Integer),
+            column("Min Available", "Minimum number of available pods."),
+            column("Max Unavailable", "Maximum number of unavailable pods."),
+            column("Allowed Disruptions", "Number of pods that may be evicted now.").of(CellType::Integer),
             AGE,
         ],
         selectable_fields: &[],

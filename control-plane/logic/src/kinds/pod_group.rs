@@ -34,8 +34,8 @@ impl Kind for PodGroup {
         namespaced: true,
         subresources: &["status"],
         columns: &[
-            column("Min Count", "How many pods are placed at once.").of(CellType::Integer),
-            column("Scheduled", "Whether they are placed."),
+            column("Min Count", "Number of pods that are placed at once.").of(CellType::Integer),
+            column("Scheduled", "Scheduling state of the group."),
             AGE,
         ],
         selectable_fields: &[],

@@ -63,9 +63,9 @@ impl Kind for PriorityClass {
         subresources: &[],
         columns: &[
             column("Value", "The priority of its pods.").of(CellType::Integer),
-            column("Global-Default", "Whether pods that name no class are of this one.").of(CellType::Boolean),
+            column("Global-Default", "True if pods without a class get this one.").of(CellType::Boolean),
             AGE,
-            column("PreemptionPolicy", "Whether its pods make room for themselves."),
+            column("PreemptionPolicy", "Preemption policy of its pods."),
         ],
         selectable_fields: &[],
         name_rule: NameRule::DnsSubdomain,

@@ -40,7 +40,7 @@ impl Kind for PriorityLevelConfiguration {
         namespaced: false,
         subresources: &["status"],
         columns: &[
-            column("Type", "Whether the level has limits."),
+            column("Type", "Type of the level: Limited or Exempt."),
             column("NominalConcurrencyShares", "Share of the server's seats.").of(CellType::IntegerInText),
             column("Queues", "Number of queues.").of(CellType::IntegerInText),
             column("HandSize", "Number of queues that a flow may use.").of(CellType::IntegerInText),

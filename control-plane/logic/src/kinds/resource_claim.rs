@@ -30,10 +30,7 @@ impl Kind for ResourceClaim {
         categories: &[],
         namespaced: true,
         subresources: &["status"],
-        columns: &[
-            column("State", "Whether it has devices, and whether pods use them."),
-            AGE,
-        ],
+        columns: &[column("State", "State of the claim's allocation and reservation."), AGE],
         selectable_fields: &[],
         name_rule: NameRule::DnsSubdomain,
     };

@@ -39,8 +39,8 @@ impl Kind for ResourceQuota {
         namespaced: true,
         subresources: &["status"],
         columns: &[
-            column("Request", "What is used of what there is, of counts and requests."),
-            column("Limit", "What is used of what there is, of limits."),
+            column("Request", "Used and permitted counts and requests."),
+            column("Limit", "Used and permitted limits."),
             AGE,
         ],
         selectable_fields: &[],

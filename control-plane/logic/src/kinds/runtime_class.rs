@@ -25,7 +25,7 @@ impl Kind for RuntimeClass {
         categories: &[],
         namespaced: false,
         subresources: &[],
-        columns: &[column("Handler", "What the node's runtime calls it."), AGE],
+        columns: &[column("Handler", "Name of the handler in the node's runtime."), AGE],
         selectable_fields: &[],
         name_rule: NameRule::DnsSubdomain,
     };

@@ -37,8 +37,8 @@ impl Kind for Secret {
         namespaced: true,
         subresources: &[],
         columns: &[
-            column("Type", "What the secret is for."),
-            column("Data", "How many entries there are.").of(CellType::IntegerInText),
+            column("Type", "Type of the secret."),
+            column("Data", "Number of entries.").of(CellType::IntegerInText),
             AGE,
         ],
         selectable_fields: &["type"],

@@ -20,7 +20,7 @@ impl Kind for ServiceAccount {
         namespaced: true,
         subresources: &["token"],
         columns: &[
-            column("Secrets", "How many secrets the account names.").of(CellType::IntegerInText),
+            column("Secrets", "Number of secrets that the account names.").of(CellType::IntegerInText),
             AGE,
         ],
         selectable_fields: &[],

@@ -53,9 +53,12 @@ impl Kind for StatefulSet {
         default_text(&mut spec.pod_management_policy, "OrderedReady");
         workload::template_defaults(&mut spec.template);
         let strategy = spec.update_strategy.get_or_insert_default();
-        default_text(&mut strategy.r#type, "RollingUpdate");
-        if strategy.r#type == "RollingUpdate" {
-            let rolling = strategy.rolling_update.get_or_insert_default();
+        // A manifest that names the type gets no `rollingUpdate`, so that it can change to `OnDelete` later.
+        if strategy.r#type.is_empty() {
+            strategy.r#type = "RollingUpdate".into();
+            strategy.rolling_update.get_or_insert_default();
+        }
+        if let ("RollingUpdate", Some(rolling)) = (strategy.r#type.as_str(), &mut strategy.rolling_update) {
             rolling.partition.get_or_insert(0);
             rolling.max_unavailable.get_or_insert_with(|| 1.into());
         }

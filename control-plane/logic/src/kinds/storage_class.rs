@@ -38,10 +38,10 @@ impl Kind for StorageClass {
         subresources: &[],
         columns: &[
             column("Name", "Its name, and whether it is the default."),
-            column("Provisioner", "Who makes the volumes."),
-            column("ReclaimPolicy", "What happens to the data once a claim is gone."),
+            column("Provisioner", "Provisioner of the volumes."),
+            column("ReclaimPolicy", "Policy for the data after a claim is deleted."),
             column("VolumeBindingMode", "When volumes are made."),
-            column("AllowVolumeExpansion", "Whether volumes may be made larger.").of(CellType::Boolean),
+            column("AllowVolumeExpansion", "True if volumes may be enlarged.").of(CellType::Boolean),
             AGE,
         ],
         selectable_fields: &[],

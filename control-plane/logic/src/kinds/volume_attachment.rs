@@ -31,7 +31,7 @@ impl Kind for VolumeAttachment {
             column("Attacher", "The driver that attaches it."),
             column("PV", "The volume."),
             column("Node", "The node."),
-            column("Attached", "Whether it is attached.").of(CellType::Boolean),
+            column("Attached", "True if the volume is attached.").of(CellType::Boolean),
             AGE,
         ],
         selectable_fields: &[],

@@ -26,7 +26,7 @@ pub(super) const CONTAINERS: ColumnDefinition = wide("Containers", "Names of the
 /// Column with the images of the containers.
 pub(super) const IMAGES: ColumnDefinition = wide("Images", "Images of the containers of the template.");
 /// Column with the selector.
-pub(super) const SELECTOR: ColumnDefinition = wide("Selector", "Which pods are counted.");
+pub(super) const SELECTOR: ColumnDefinition = wide("Selector", "Selector of the pods that are counted.");
 
 /// Sets the defaults of a template.
 pub(super) fn template_defaults(template: &mut Option<PodTemplateSpec>) {

@@ -19,6 +19,9 @@ pub(crate) fn address(range: &IpNet, seed: u64, is_taken: impl Fn(IpAddr) -> boo
     let bits = u32::from(range.max_prefix_len() - range.prefix_len()).min(64);
     // Larger IPv6 ranges are used as if they had 2^63 addresses.
     let size = 1_u64.checked_shl(bits).unwrap_or(1 << 63).min(1 << 63);
+    if size <= 2 {
+        return None;
+    }
     let reserved = band(size, 16, 256);
     let free = |offset: u64| address_at(range, offset.into()).filter(|address| !is_taken(*address));
     search(1..=size - 2, reserved, seed, |offset| free(offset).is_some()).and_then(free)
@@ -36,15 +39,24 @@ pub(crate) fn node_port(range: &RangeInclusive<u16>, seed: u64, is_taken: impl F
 /// The pod range of a new node within a range of the cluster, if one is free: the first free one after the last that is
 /// taken, so that the range of a deleted node is not used again at once.
 pub(crate) fn pod_range(range: &IpNet, taken: &[IpNet]) -> Option<IpNet> {
+    next_pod_range(range, taken).or_else(|| first_free(range, taken, 0))
+}
+
+/// The first free pod range after the last that is taken. Earlier ones may be missing in `taken`.
+pub(crate) fn next_pod_range(range: &IpNet, taken: &[IpNet]) -> Option<IpNet> {
+    let host_bits = range.max_prefix_len() - node_prefix(range);
+    let offsets = taken.iter().filter_map(|taken| offset_in(range, taken.network()));
+    first_free(range, taken, offsets.max().map_or(0, |last| (last >> host_bits) + 1))
+}
+
+/// The first free pod range with the number `first` or a higher one.
+fn first_free(range: &IpNet, taken: &[IpNet], first: u128) -> Option<IpNet> {
     let prefix = node_prefix(range);
     let step = 1_u128 << (range.max_prefix_len() - prefix);
     let count = 1_u128 << (prefix - range.prefix_len());
     let block = |number: u128| IpNet::new(address_at(range, number * step)?, prefix).ok();
-    let number_of = |block: &IpNet| offset_in(range, block.network()).map(|offset| offset / step);
     let is_free = |block: &IpNet| !taken.iter().any(|taken| super::settings::overlap(taken, block));
-    let next = taken.iter().filter_map(number_of).max().map_or(0, |last| last + 1);
-    let mut candidates = (next..count).chain(0..next.min(count));
-    candidates.find_map(|number| block(number).filter(is_free))
+    (first..count).find_map(|number| block(number).filter(is_free))
 }
 
 /// Distance of an address from the start of a range; `None` outside of it.
@@ -167,5 +179,12 @@ mod tests {
         assert_eq!(pod_range(&range, &taken), Some(net("10.0.1.0/24")));
         assert_eq!(pod_range(&range, &[net("10.0.0.0/23")]), Some(net("10.0.2.0/24")));
         assert_eq!(pod_range(&net("fd00:1::/48"), &[]), Some(net("fd00:1::/64")));
+    }
+
+    #[test]
+    fn the_smallest_ranges_have_no_address_to_give() {
+        for range in ["10.0.0.0/31", "10.0.0.1/32", "fd00::1/128"] {
+            assert_eq!(address(&range.parse().unwrap(), 1, |_| false), None, "{range}");
+        }
     }
 }

@@ -9,17 +9,18 @@ use std::{collections::BTreeSet, net::IpAddr};
 use ipnet::IpNet;
 use trireme_proto::api::{
     core::v1::{Node, Service, ServiceSpec},
-    networking::v1::IpAddress,
+    networking::v1::{IpAddress, ServiceCidr},
 };
 
 use super::{
     allocation,
-    settings::{NetworkSettings, overlap},
+    settings::{NetworkSettings, overlap, ranges_of},
 };
 use crate::{
     field_error::FieldErrors,
     kind::{Kind, KindInfo, metadata_of},
     object::Object,
+    world::World,
 };
 
 /// Prefix of the claims' keys.
@@ -66,10 +67,10 @@ impl Claim {
     }
 }
 
-/// True if objects of this kind can have claims.
+/// True if objects of this kind can have claims, or ranges for them.
 #[must_use]
 pub fn may_claim(info: &KindInfo) -> bool {
-    let kinds = [&Service::INFO, &Node::INFO, &IpAddress::INFO];
+    let kinds = [&Service::INFO, &Node::INFO, &IpAddress::INFO, &ServiceCidr::INFO];
     kinds
         .iter()
         .any(|kind| (kind.group, kind.kind) == (info.group, info.kind))
@@ -113,7 +114,7 @@ pub fn claims_of(object: &dyn Object) -> BTreeSet<Claim> {
 /// Gives an object the values that it lacks.
 ///
 /// `taken` holds the claims of all other objects, as far as they are known; `old` is the object before, whose values need
-/// no check. What cannot be had is told in `errors`, in the words of Kubernetes.
+/// no check. Unavailable values are reported in `errors`, in the words of Kubernetes.
 pub fn complete(
     object: &mut dyn Object,
     old: Option<&dyn Object>,
@@ -140,6 +141,15 @@ pub fn complete(
             cluster.complete_pod_ranges(&mut spec.pod_cidrs, errors);
         });
         spec.pod_cidr = spec.pod_cidrs.first().cloned().unwrap_or_default();
+    } else if let Some(new) = object.downcast_ref::<ServiceCidr>() {
+        let old = old.and_then(|old| old.downcast_ref::<ServiceCidr>());
+        let known: Vec<IpNet> = old.into_iter().flat_map(ranges_of).collect();
+        for range in ranges_of(new).filter(|range| !known.contains(range)) {
+            if let Some(pods) = settings.pod_cidrs.iter().find(|pods| overlap(pods, &range)) {
+                let why = format!("overlaps the pods' range {pods}; choose another one");
+                errors.field("spec.cidrs", |errors| errors.invalid(range.to_string().as_str(), &why));
+            }
+        }
     } else if object.downcast_ref::<IpAddress>().is_some()
         && claims_of(&*object).iter().any(|own| cluster.is_taken(own))
     {
@@ -147,6 +157,42 @@ pub fn complete(
             errors.invalid(&object.metadata().name, "the address belongs to a service");
         });
     }
+}
+
+/// The last pod range that a node has in each range of the cluster.
+#[must_use]
+pub fn last_pod_ranges(world: &World, settings: &NetworkSettings) -> BTreeSet<Claim> {
+    let last = settings
+        .pod_cidrs
+        .iter()
+        .filter_map(|range| world.last_pod_range(range));
+    last.map(Claim::PodRange).collect()
+}
+
+/// Gives a node without pod ranges those after the last ones that are `taken`. Returns false and changes nothing if a range of
+/// the cluster has no room there: [`complete`] then finds the gaps.
+pub fn give_next_pod_ranges<'a>(
+    node: &mut Node,
+    settings: &NetworkSettings,
+    taken: impl IntoIterator<Item = &'a Claim>,
+) -> bool {
+    let taken = pod_ranges(taken);
+    let next = |range| Some(allocation::next_pod_range(range, &taken)?.to_string());
+    let Some(ranges) = settings.pod_cidrs.iter().map(next).collect() else {
+        return false;
+    };
+    let spec = node.spec.get_or_insert_default();
+    spec.pod_cidrs = ranges;
+    spec.pod_cidr = spec.pod_cidrs.first().cloned().unwrap_or_default();
+    true
+}
+
+fn pod_ranges<'a>(claims: impl IntoIterator<Item = &'a Claim>) -> Vec<IpNet> {
+    let ranges = claims.into_iter().filter_map(|claim| match claim {
+        Claim::PodRange(range) => Some(*range),
+        Claim::ClusterIp(_) | Claim::NodePort(_) => None,
+    });
+    ranges.collect()
 }
 
 struct Cluster<'a> {
@@ -317,14 +363,7 @@ impl Cluster<'_> {
 
     /// A node keeps the ranges that it asks for if they are free, and gets one of each family that it lacks.
     fn complete_pod_ranges(&self, ranges: &mut Vec<String>, errors: &mut FieldErrors) {
-        let taken: Vec<IpNet> = self
-            .taken
-            .difference(self.kept)
-            .filter_map(|claim| match claim {
-                Claim::PodRange(range) => Some(*range),
-                Claim::ClusterIp(_) | Claim::NodePort(_) => None,
-            })
-            .collect();
+        let taken = pod_ranges(self.taken.difference(self.kept));
         ranges.retain(|text| {
             let range: Result<IpNet, _> = text.parse();
             range.is_ok_and(|range| !taken.iter().any(|taken| overlap(taken, &range)))
@@ -516,5 +555,22 @@ mod tests {
             taken.extend(claims_of(&node));
         }
         assert!(taken.iter().all(|claim| Claim::parse(&claim.key()) == Some(*claim)));
+    }
+
+    #[test]
+    fn a_range_of_services_keeps_out_of_that_of_pods() {
+        for (range, is_valid) in [("10.0.0.0/24", true), ("10.128.1.0/24", false), ("0.0.0.0/0", false)] {
+            let mut object: ServiceCidr = decode_value(&json!({"spec": {"cidrs": [range]}}))
+                .expect("a range")
+                .value;
+            let mut errors = FieldErrors::default();
+            complete(
+                &mut object,
+                None,
+                (&NetworkSettings::default(), &BTreeSet::new(), 1),
+                &mut errors,
+            );
+            assert_eq!(errors.is_empty(), is_valid, "{range}");
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, fmt, net::IpAddr};
 
+use prost::Message as _;
 use trireme_proto::{
     api::{
         core::v1::{ConfigMap, Namespace, Node, Pod, Service, ServicePort, ServiceSpec},
@@ -30,6 +31,7 @@ use crate::{
         pods,
     },
     kind::metadata_of,
+    limits::{TARGET_PORT_BYTES, TARGETS_MAX_BYTES},
     node_registration::{answers_dns, host_ports},
     object::ObjectKey,
     validation::int_or_string,
@@ -300,18 +302,24 @@ fn source_ranges(service: &Service, spec: &ServiceSpec) -> Vec<String> {
     ranges.filter(|range| !range.is_empty()).map(str::to_owned).collect()
 }
 
-/// Targets of a service from all of its slices, without duplicates.
+/// Targets of a service from all of its slices, without duplicates and without those beyond [`TARGETS_MAX_BYTES`].
 fn endpoints(world: &World, service: &Service, ports: &[ServicePort]) -> Vec<NetworkEndpoint> {
     let meta = metadata_of(service);
-    let mut endpoints = Vec::new();
+    let (mut endpoints, mut seen, mut size_bytes) = (Vec::new(), BTreeSet::new(), 0_usize);
     for slice in world.with_labels::<EndpointSlice>(&meta.namespace, &[(SERVICE_NAME, &meta.name)]) {
         if slice.address_type == "FQDN" {
             continue;
         }
         let numbers: Vec<u32> = ports.iter().map(|port| number_in(slice, port)).collect();
-        for endpoint in &slice.endpoints {
-            let found = target(endpoint, &numbers);
-            endpoints.extend(found.filter(|found| !endpoints.contains(found)));
+        for found in slice.endpoints.iter().filter_map(|endpoint| target(endpoint, &numbers)) {
+            if !seen.insert(found.encode_to_vec()) {
+                continue;
+            }
+            size_bytes += found.encoded_len() + numbers.len() * TARGET_PORT_BYTES;
+            if size_bytes > TARGETS_MAX_BYTES {
+                return endpoints;
+            }
+            endpoints.push(found);
         }
     }
     endpoints

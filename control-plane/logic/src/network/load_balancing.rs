@@ -92,14 +92,16 @@ fn family_of(address: &IpAddr) -> &'static str {
     if address.is_ipv4() { "IPv4" } else { "IPv6" }
 }
 
+/// Orders services from the oldest to the youngest.
+pub(crate) fn age(service: &Service) -> impl Ord + use<> {
+    let created = metadata_of(service).creation_timestamp.unwrap_or_default();
+    (times::order(created), owners::key_of(service))
+}
+
 /// Chooses a service's addresses from the pool: one for each of its address families, as long as there are free ones. It
 /// keeps what it has, unless an older service has the same address.
 #[must_use]
 pub(crate) fn addresses_from_pool(world: &World, service: &Service, pool: &AddressPool) -> Vec<IpAddr> {
-    let age = |service: &Service| {
-        let created = metadata_of(service).creation_timestamp.unwrap_or_default();
-        (times::order(created), owners::key_of(service))
-    };
     let own_age = age(service);
     let others = world.list::<Service>("").filter(|other| is_ours(other));
     let others: Vec<(IpAddr, bool)> = others
@@ -109,7 +111,10 @@ pub(crate) fn addresses_from_pool(world: &World, service: &Service, pool: &Addre
             given_addresses(other).map(move |address| (address, is_older))
         })
         .collect();
-    let is_unused = |address: &IpAddr| others.iter().all(|(other, _)| other != address);
+    let statuses = world.list::<Node>("").flat_map(|node| &node.status);
+    let of_nodes = statuses.flat_map(|status| &status.addresses);
+    let of_nodes: BTreeSet<IpAddr> = of_nodes.filter_map(|own| own.address.parse().ok()).collect();
+    let is_unused = |address: &IpAddr| !of_nodes.contains(address) && others.iter().all(|(other, _)| other != address);
     let is_lost = |address: &IpAddr| others.contains(&(*address, true));
     let spec = service.spec.clone().unwrap_or_default();
     let wish: Option<IpAddr> = spec.load_balancer_ip.parse().ok();

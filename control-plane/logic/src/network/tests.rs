@@ -168,6 +168,21 @@ fn a_service_arrives_with_its_endpoints() {
 }
 
 #[test]
+fn the_targets_of_a_service_with_many_ports_are_bounded() {
+    let (mut cluster, mut agent) = (Cluster::default(), Agent::default());
+    let mut service = web("ClusterIP");
+    let port = |number: u32| json!({"name": format!("p{number}"), "port": number});
+    service["spec"]["ports"] = (1..=1_000).map(port).collect();
+    cluster.put::<Service>(&service);
+    let endpoint = |number: u32| json!({"addresses": [format!("10.128.{}.{}", number / 100, number % 100)]});
+    let endpoints: Json = (0..300).map(endpoint).collect();
+    cluster.put::<EndpointSlice>(&slice("web-a", &endpoints));
+    agent.follow(&cluster);
+    let count = agent.service("service/shop/web").endpoints.len();
+    assert!((250..=262).contains(&count), "{count}");
+}
+
+#[test]
 fn an_unchanged_item_is_not_sent_again() {
     let (mut cluster, mut agent) = (Cluster::default(), Agent::default());
     let node = |beat: &str| {

@@ -1,58 +1,40 @@
 //! Pod address ranges of nodes.
 
-use std::net::IpAddr;
-
+use ipnet::IpNet;
 use trireme_proto::api::core::v1::Node;
 
-/// Address bits of IPv6. IPv4 ranges are compared among themselves, in the lowest 32 bits.
-const IPV6_BITS: u32 = 128;
-const IPV4_BITS: u32 = 32;
+use crate::network_settings::overlap;
+
+/// Returns a pod range that an agent asks for outside the cluster's ranges. Every node would send it the packets for those
+/// addresses. Loopback addresses, which plain processes have, are never sent.
+#[must_use]
+pub fn foreign_range(node: &Node, cluster: &[IpNet]) -> Option<IpNet> {
+    let spec = node.spec.as_ref()?;
+    let texts = spec.pod_cidrs.iter().chain([&spec.pod_cidr]);
+    let mut ranges = texts.filter_map(|text| text.parse::<IpNet>().ok());
+    ranges.find(|range| {
+        let is_loopback = range.network().is_loopback() && range.broadcast().is_loopback();
+        !is_loopback && !cluster.iter().any(|own| own.contains(range))
+    })
+}
 
 /// Removes from a new Node the pod ranges that overlap a range of another node. The node runs without them; its entry
 /// must not claim the addresses of another node's pods.
 pub fn withhold_taken_ranges<'a>(node: &mut Node, others: impl Iterator<Item = &'a Node>) {
-    let Some(spec) = node.spec.as_mut() else { return };
-    let taken: Vec<Range> = others
+    let Some(spec) = node.spec.as_mut().filter(|spec| !spec.pod_cidrs.is_empty()) else {
+        return;
+    };
+    let taken: Vec<IpNet> = others
         .filter_map(|other| other.spec.as_ref())
         .flat_map(|spec| &spec.pod_cidrs)
-        .filter_map(|text| Range::parse(text))
+        .filter_map(|text| text.parse().ok())
         .collect();
     spec.pod_cidrs.retain(|text| {
-        let range = Range::parse(text);
-        range.is_none_or(|range| !taken.iter().any(|taken| taken.overlaps(&range)))
+        // Validation refuses text that is not a range.
+        let range = text.parse::<IpNet>().ok();
+        range.is_none_or(|range| !taken.iter().any(|taken| overlap(taken, &range)))
     });
     spec.pod_cidr = spec.pod_cidrs.first().cloned().unwrap_or_default();
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Range {
-    is_v4: bool,
-    address: u128,
-    /// Low bits that are free within the range.
-    host_bits: u32,
-}
-
-impl Range {
-    /// Returns `None` for text that is not a range. Validation rejects it later.
-    fn parse(text: &str) -> Option<Self> {
-        let (address, prefix) = text.split_once('/')?;
-        let (is_v4, address, bits) = match address.parse().ok()? {
-            IpAddr::V4(address) => (true, u128::from(u32::from(address)), IPV4_BITS),
-            IpAddr::V6(address) => (false, u128::from(address), IPV6_BITS),
-        };
-        let host_bits = bits.checked_sub(prefix.parse().ok()?)?;
-        Some(Self {
-            is_v4,
-            address,
-            host_bits,
-        })
-    }
-
-    fn overlaps(&self, other: &Self) -> bool {
-        let host_bits = self.host_bits.max(other.host_bits);
-        let network = |address: u128| address.checked_shr(host_bits).unwrap_or(0);
-        self.is_v4 == other.is_v4 && network(self.address) == network(other.address)
-    }
 }
 
 #[cfg(test)]
@@ -89,6 +71,24 @@ mod tests {
             let mut node = mk_node(&wanted);
             withhold_taken_ranges(&mut node, others.iter());
             assert_eq!(node, mk_node(&left), "{wanted:?}");
+        }
+    }
+
+    #[test]
+    fn a_range_outside_of_the_clusters_is_found() {
+        let cluster = ["10.64.0.0/12".parse().unwrap()];
+        for (range, is_foreign) in [
+            ("10.64.2.0/24", false),
+            ("127.9.1.0/24", false),
+            ("192.0.2.0/24", true),
+            ("10.0.0.0/8", true),
+            ("fd00::/64", true),
+        ] {
+            assert_eq!(
+                foreign_range(&mk_node(&[range]), &cluster).is_some(),
+                is_foreign,
+                "{range}"
+            );
         }
     }
 }

@@ -232,3 +232,20 @@ fn an_agent_decides_only_its_own_conditions() {
     ];
     assert_eq!(found, expected);
 }
+
+#[test]
+fn external_addresses_belong_to_administrators() {
+    let with_addresses = |internal: &str, external: &str| {
+        let addresses = [("InternalIP", internal), ("ExternalIP", external)].map(|(kind, address)| NodeAddress {
+            r#type: kind.to_owned(),
+            address: address.to_owned(),
+        });
+        let mut node = mk_node("machine", "boot", "1-1");
+        node.status.get_or_insert_default().addresses = addresses.into();
+        node
+    };
+    let mut stored = with_addresses("10.0.0.1", "192.0.2.1");
+    refresh(&mut stored, &with_addresses("10.0.0.2", "192.0.2.66"), None);
+    let addresses = |node: Node| node.status.unwrap().addresses;
+    assert_eq!(addresses(stored), addresses(with_addresses("10.0.0.2", "192.0.2.1")));
+}

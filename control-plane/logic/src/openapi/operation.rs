@@ -78,7 +78,6 @@ pub(super) struct Operation {
 /// Body of a request.
 #[derive(Debug)]
 pub(super) struct Body {
-    /// The content.
     pub(super) content: Content,
     /// Media types.
     pub(super) consumes: &'static [&'static str],

@@ -3,7 +3,6 @@
 /// A query parameter.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Parameter {
-    /// Name.
     pub(super) name: &'static str,
     /// `string`, `integer` or `boolean`.
     pub(super) kind: &'static str,
@@ -119,11 +118,11 @@ pub(super) const ALL: &[Parameter] = &[
     text("container", "The container; may be left out if there is one only."),
     text("continue", "The token of the page before, to get the next one."),
     text("dryRun", "`All` does everything but keep the change."),
-    text("fieldManager", "Who makes the change, for the ownership of fields."),
+    text("fieldManager", "Name of the writer, for the ownership of fields."),
     text("fieldSelector", "Only objects whose fields have these values."),
     text(
         "fieldValidation",
-        "What unknown and repeated fields lead to: `Ignore`, `Warn` or `Strict`, which refuses the request.",
+        "Handling of unknown and repeated fields: `Ignore`, `Warn` or `Strict`, which refuses the request.",
     ),
     flag("follow", "Goes on with what is logged from now on."),
     flag(
@@ -158,7 +157,7 @@ pub(super) const ALL: &[Parameter] = &[
     flag("previous", "The log of the container's run before this one."),
     text(
         "propagationPolicy",
-        "What happens to owned objects: `Orphan`, `Background` or `Foreground`.",
+        "Policy for owned objects: `Orphan`, `Background` or `Foreground`.",
     ),
     text(
         "resourceVersion",
@@ -166,14 +165,14 @@ pub(super) const ALL: &[Parameter] = &[
     ),
     text(
         "resourceVersionMatch",
-        "How `resourceVersion` is meant in lists: `NotOlderThan` or `Exact`.",
+        "Meaning of `resourceVersion` in lists: `NotOlderThan` or `Exact`.",
     ),
     flag("sendInitialEvents", "Watches begin with the objects that there are."),
     number("sinceSeconds", "Only what was logged in these last seconds."),
     flag("stderr", "Sends what the command writes to its standard error."),
     flag("stdin", "Passes on input to the command."),
     flag("stdout", "Sends what the command writes to its standard output."),
-    text("stream", "Which output of the container: `All`, `Stdout` or `Stderr`."),
+    text("stream", "Output of the container: `All`, `Stdout` or `Stderr`."),
     number("tailLines", "Only so many lines from the end."),
     number(
         "timeoutSeconds",

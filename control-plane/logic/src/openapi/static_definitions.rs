@@ -42,7 +42,7 @@ fn definition(name: &str, reference: &dyn Fn(&str) -> Value) -> Value {
             json!({
                 "versions": texts("The versions."),
                 "serverAddressByClientCIDRs":
-                    list(reference("ServerAddressByClientCIDR"), "Where clients reach the server."),
+                    list(reference("ServerAddressByClientCIDR"), "Addresses at which clients reach the server."),
             }),
             &["versions", "serverAddressByClientCIDRs"],
         ),
@@ -90,7 +90,7 @@ fn definition(name: &str, reference: &dyn Fn(&str) -> Value) -> Value {
                 "group": text("Group of its kind, if that is not the list's."),
                 "version": text("Version of its kind, if that is not the list's."),
                 "kind": text("Its kind."),
-                "verbs": texts("What can be done with it."),
+                "verbs": texts("Verbs that the resource supports."),
                 "shortNames": texts("Abbreviations."),
                 "categories": texts("Groups such as `all`."),
                 "storageVersionHash": text("Changes when objects come to be stored in another version."),

@@ -42,7 +42,12 @@ pub fn document(groups: &[Group], about: About<'_>) -> Value {
 }
 
 fn write(operation: &Operation, definitions: &mut Definitions) -> Value {
-    let mut parameters: Vec<Value> = operation.query.iter().map(|name| reference(name)).collect();
+    let of_query = operation.query.iter().map(|name| match *name {
+        // `kubectl` before 1.27 looks for these two, and follows no references.
+        "dryRun" | "fieldValidation" => query(parameters::by_name(name)),
+        _ => reference(name),
+    });
+    let mut parameters: Vec<Value> = of_query.collect();
     if let Some(body) = &operation.body {
         let schema = definitions.content(&body.content);
         let body = json!({"in": "body", "name": "body", "required": body.required, "schema": schema});

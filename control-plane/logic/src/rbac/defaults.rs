@@ -407,7 +407,7 @@ fn complete_or_create<K: Kind>(world: &World, wanted: K, complete: impl Fn(&mut 
 
 fn add_rules(rules: &mut Vec<PolicyRule>, wanted: &[PolicyRule]) {
     for rule in wanted {
-        let is_covered = split(rule).iter().all(|part| rules.iter().any(|own| covers(own, part)));
+        let is_covered = split(rule).all(|part| rules.iter().any(|own| covers(own, &part)));
         if !is_covered {
             rules.push(rule.clone());
         }

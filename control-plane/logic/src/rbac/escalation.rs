@@ -3,6 +3,7 @@
 //! A role may contain only what its writer may do there, and a binding may refer only to such roles. The verbs `escalate`
 //! and `bind` lift this.
 
+use prost::Message;
 use trireme_proto::api::{
     authentication::v1::UserInfo,
     meta::v1::ObjectMeta,
@@ -11,9 +12,12 @@ use trireme_proto::api::{
 
 use super::{
     ALL, Access, GROUP, RbacIndex,
-    rule::{covers, describe, quoted, split},
+    rule::{covers, describe, part_count, quoted, split},
 };
-use crate::object::Object;
+use crate::{
+    limits::{GRANT_COMPARISON_BYTES, GRANTED_PERMISSIONS, MISSING_PERMISSIONS_BYTES},
+    object::Object,
+};
 
 /// A refused grant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -116,11 +120,12 @@ fn check_binding(index: &RbacIndex, user: &UserInfo, namespace: &str, role: &Rol
 
 /// Checks that the user has all these permissions in a namespace, or in the whole cluster if it is empty.
 fn require(index: &RbacIndex, user: &UserInfo, namespace: &str, rules: &[PolicyRule]) -> Result<(), EscalationError> {
-    let held: Vec<&PolicyRule> = index.rules_of(user, namespace).collect();
-    let parts = rules.iter().flat_map(split);
-    let missing: Vec<PolicyRule> = parts
-        .filter(|part| !held.iter().any(|rule| covers(rule, part)))
-        .collect();
+    let missing = missing(index.rules_of(user, namespace), rules).ok_or_else(|| {
+        forbidden(
+            "the role is too large to be compared with the permissions of the user; split it, or ask for the verb \
+             `escalate` or `bind`",
+        )
+    })?;
     if missing.is_empty() {
         return Ok(());
     }
@@ -133,6 +138,50 @@ fn require(index: &RbacIndex, user: &UserInfo, namespace: &str, rules: &[PolicyR
         quoted(&user.groups),
         lines.join("\n")
     )))
+}
+
+/// Returns the first single permissions in `wanted` that no rule in `held` covers; `None` if it takes too much work to find them.
+/// A small rule can stand for billions of permissions (I9).
+fn missing<'a>(held: impl Iterator<Item = &'a PolicyRule>, wanted: &[PolicyRule]) -> Option<Vec<PolicyRule>> {
+    let mut bytes_left = GRANT_COMPARISON_BYTES;
+    let mut spend = |bytes: usize| {
+        bytes_left = bytes_left.checked_sub(bytes)?;
+        Some(())
+    };
+    let mut sized = Vec::new();
+    for rule in held {
+        let bytes = rule.encoded_len();
+        spend(bytes)?;
+        sized.push((rule, bytes));
+    }
+    // Users often pass on a role that they have. Its rules need not be split, however large they are.
+    let mut others = Vec::new();
+    for rule in wanted {
+        let bytes = rule.encoded_len();
+        spend(sized.iter().map(|(_, own)| if *own == bytes { bytes } else { 1 }).sum())?;
+        if !sized.iter().any(|(own, own_bytes)| *own_bytes == bytes && *own == rule) {
+            others.push(rule);
+        }
+    }
+    if others.iter().copied().map(part_count).fold(0, usize::saturating_add) > GRANTED_PERMISSIONS {
+        return None;
+    }
+    let (mut missing, mut missing_bytes) = (Vec::new(), 0);
+    'parts: for part in others.into_iter().flat_map(split) {
+        let part_bytes = part.encoded_len();
+        for (rule, bytes) in &sized {
+            spend(bytes + part_bytes)?;
+            if covers(rule, &part) {
+                continue 'parts;
+            }
+        }
+        missing.push(part);
+        missing_bytes += part_bytes;
+        if missing_bytes >= MISSING_PERMISSIONS_BYTES {
+            break;
+        }
+    }
+    Some(missing)
 }
 
 fn forbidden(why: &str) -> EscalationError {
@@ -313,5 +362,38 @@ mod tests {
         old.metadata.get_or_insert_default().finalizers = vec!["example.com/x".into()];
         assert!(check("ann", &role("shop", &["get"], "secrets"), Some(&old)).is_ok());
         assert!(check("ann", &role("shop", &["list"], "secrets"), Some(&old)).is_err());
+    }
+
+    #[test]
+    fn the_comparison_of_a_role_is_bounded() {
+        let mut huge = rule(&vec!["get"; 1_000], "pods");
+        huge.api_groups = vec![String::new(); 1_000];
+        huge.resources = vec!["pods".to_owned(); 1_000];
+        let mut written = role("shop", &[], "pods");
+        written.rules = vec![huge];
+        let refused = check("ann", &written, None).expect_err("refused");
+        assert!(refused.to_string().contains("too large"), "{refused}");
+        assert!(check("bob", &written, None).is_ok());
+        assert_eq!(missing(written.rules.iter(), &written.rules), Some(Vec::new()));
+
+        let many = [rule(&vec!["get"; GRANTED_PERMISSIONS], "pods")];
+        assert_eq!(missing([rule(&["get"], "pods")].iter(), &many), Some(Vec::new()));
+        let named = missing([].iter(), &many).expect("compared");
+        assert!((1..MISSING_PERMISSIONS_BYTES).contains(&named.len()));
+        let long = "x".repeat(GRANT_COMPARISON_BYTES / 1_000);
+        assert_eq!(missing([rule(&["get", &long], "pods")].iter(), &many), None);
+    }
+
+    #[test]
+    fn a_subject_that_a_binding_repeats_counts_once() {
+        let (mut world, mut index) = (World::new(), index());
+        let mut repeated = binding("shop", "pods", "eve");
+        repeated.subjects = vec![repeated.subjects[0].clone(); 100];
+        index.apply(&world.apply(Mutation::Put(Arc::new(repeated)), 1).expect("a change"));
+        let eve = UserInfo {
+            username: "eve".into(),
+            ..UserInfo::default()
+        };
+        assert_eq!(index.rules_of(&eve, "shop").count(), 1);
     }
 }

@@ -3,7 +3,7 @@
 //! A decision looks at the bindings of the user and of its groups only. Each role has a summary of its rules, so that most
 //! roles that do not apply are skipped without comparing texts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use slab::Slab;
 use trireme_proto::api::{
@@ -299,10 +299,11 @@ impl RbacIndex {
     fn bind(&mut self, key: &ObjectKey, role: Option<&RoleRef>, subjects: &[Subject]) {
         let Some(role) = role else { return };
         let id = self.role_id(&role_key(role, &key.namespace));
-        for subject in subjects {
-            let Some((kind, name)) = subject_name(subject, &key.namespace) else {
-                continue;
-            };
+        // A repeated subject would multiply the cost of each decision about it.
+        let subjects = subjects
+            .iter()
+            .filter_map(|subject| subject_name(subject, &key.namespace));
+        for (kind, name) in subjects.collect::<BTreeSet<_>>() {
             self.roles[id].uses += 1;
             let bindings = self.bindings_by(kind).entry(name).or_default();
             let binding = Binding {
@@ -359,7 +360,7 @@ impl Bindings {
         self.cluster.iter().chain(own.into_iter().flatten())
     }
 
-    /// Removes a binding. Returns the id of its role, once for each time that the binding names the subject.
+    /// Removes a binding. Returns the id of its role, if the binding was there.
     fn remove(&mut self, key: &ObjectKey) -> Vec<usize> {
         let list = match key.namespace.as_str() {
             "" => Some(&mut self.cluster),

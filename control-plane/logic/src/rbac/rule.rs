@@ -41,52 +41,49 @@ fn covers_path(allowed: &str, path: &str) -> bool {
 }
 
 /// Splits a rule into rules with one verb, one resource and at most one name each.
-pub(super) fn split(rule: &PolicyRule) -> Vec<PolicyRule> {
-    let mut parts = Vec::new();
+pub(super) fn split(rule: &PolicyRule) -> impl Iterator<Item = PolicyRule> {
     let text = |text: &String| vec![text.clone()];
-    for verb in &rule.verbs {
-        for url in &rule.non_resource_urls {
-            parts.push(PolicyRule {
-                verbs: text(verb),
-                non_resource_urls: text(url),
-                ..PolicyRule::default()
-            });
-        }
-    }
-    for group in &rule.api_groups {
-        for resource in &rule.resources {
-            for verb in &rule.verbs {
-                let part = PolicyRule {
-                    verbs: text(verb),
-                    api_groups: text(group),
-                    resources: text(resource),
-                    ..PolicyRule::default()
-                };
-                let named = rule.resource_names.iter().map(|name| PolicyRule {
-                    resource_names: text(name),
-                    ..part.clone()
-                });
-                parts.extend(named);
-                if rule.resource_names.is_empty() {
-                    parts.push(part);
-                }
-            }
-        }
-    }
-    parts
+    let paths = rule.verbs.iter().flat_map(move |verb| {
+        rule.non_resource_urls.iter().map(move |url| PolicyRule {
+            verbs: text(verb),
+            non_resource_urls: text(url),
+            ..PolicyRule::default()
+        })
+    });
+    let groups = rule.api_groups.iter();
+    let resources = groups.flat_map(move |group| rule.resources.iter().map(move |resource| (group, resource)));
+    let actions =
+        resources.flat_map(move |(group, resource)| rule.verbs.iter().map(move |verb| (group, resource, verb)));
+    let objects = actions.flat_map(move |(group, resource, verb)| {
+        let all = rule.resource_names.is_empty().then(Vec::new);
+        let names = rule.resource_names.iter().map(text).chain(all);
+        names.map(move |resource_names| PolicyRule {
+            verbs: text(verb),
+            api_groups: text(group),
+            resources: text(resource),
+            resource_names,
+            ..PolicyRule::default()
+        })
+    });
+    paths.chain(objects)
+}
+
+/// Returns the number of rules that [`split`] returns.
+pub(super) fn part_count(rule: &PolicyRule) -> usize {
+    let resources = rule.api_groups.len().saturating_mul(rule.resources.len());
+    let objects = resources.saturating_mul(rule.resource_names.len().max(1));
+    let targets = objects.saturating_add(rule.non_resource_urls.len());
+    targets.saturating_mul(rule.verbs.len())
 }
 
 /// Returns true if `owner` allows all that `part` allows, which is a result of [`split`].
 pub(super) fn covers(owner: &PolicyRule, part: &PolicyRule) -> bool {
     let all = |owned: &[String], wanted: &[String]| wanted.iter().all(|value| has(owned, value));
     let resource = |wanted: &String| {
-        owner.resources.iter().any(|owned| {
-            owned == ALL
-                || owned == wanted
-                || wanted
-                    .split_once('/')
-                    .is_some_and(|(_, part)| owned.strip_prefix("*/") == Some(part))
-        })
+        let part = wanted.split_once('/').map(|(_, part)| part);
+        let is_of_all = |owned: &str| part.is_some() && owned.strip_prefix("*/") == part;
+        let mut resources = owner.resources.iter();
+        resources.any(|owned| owned == ALL || owned == wanted || is_of_all(owned))
     };
     let path = |wanted: &String| owner.non_resource_urls.iter().any(|owned| covers_path(owned, wanted));
     // A rule for some names does not cover a rule for all.
@@ -222,14 +219,15 @@ mod tests {
             ),
             (rule("get", "core", "pods", ""), rule("get", "core", "*", ""), false),
         ] {
-            let is_covered = split(&wanted).iter().all(|part| covers(&owner, part));
+            let is_covered = split(&wanted).all(|part| covers(&owner, &part));
             assert_eq!(is_covered, expected, "{} {}", describe(&owner), describe(&wanted));
         }
     }
 
     #[test]
     fn a_rule_is_split_into_every_single_right() {
-        assert_eq!(split(&rule("get list", "core apps", "pods nodes", "a b")).len(), 16);
+        let wide = rule("get list", "core apps", "pods nodes", "a b");
+        assert_eq!((split(&wide).count(), part_count(&wide)), (16, 16));
         assert_eq!(
             describe(&rule("get list", "core", "pods", "")),
             r#"{APIGroups:[""], Resources:["pods"], Verbs:["get" "list"]}"#

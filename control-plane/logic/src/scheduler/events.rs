@@ -7,7 +7,7 @@ use trireme_proto::api::core::v1::{Node, Pod};
 use crate::{
     facts::{conditions, owners, pods},
     kind::metadata_of,
-    world::Change,
+    world::{Change, need_the_same},
 };
 
 /// Kinds whose objects decide where volumes and devices can be used.
@@ -128,7 +128,8 @@ fn of_pod(old: Option<&Pod>, new: Option<&Pod>) -> ClusterEvents {
         (Some(_), None) => ClusterEvents::POD_GONE,
         (Some(old), Some(new)) => {
             let mut events = ClusterEvents::default();
-            if pods::spec(old) != pods::spec(new) {
+            // A pod that is made smaller frees its resources only when its status says so.
+            if pods::spec(old) != pods::spec(new) || !need_the_same(old, new) {
                 events |= ClusterEvents::POD_GONE;
             }
             let is_relabelled = metadata_of(old).labels != metadata_of(new).labels;
@@ -144,7 +145,7 @@ fn of_pod(old: Option<&Pod>, new: Option<&Pod>) -> ClusterEvents {
 mod tests {
     use std::sync::Arc;
 
-    use trireme_proto::api::core::v1::{PersistentVolumeClaim, Taint};
+    use trireme_proto::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Taint};
 
     use super::*;
     use crate::{
@@ -193,6 +194,21 @@ mod tests {
         assert_eq!(of(unready, node(|_| {})), ClusterEvents::NODE_TAINTS);
         let larger = node(|node| node.status.as_mut().unwrap().allocatable = resources(&[("cpu", "8")]));
         assert_eq!(of(node(|_| {}), larger), ClusterEvents::NODE_RESOURCES);
+    }
+
+    #[test]
+    fn the_end_of_a_resize_frees_resources() {
+        let granted = |cpu: &str| {
+            pod("a", |pod| {
+                pod.status.as_mut().unwrap().container_statuses = vec![ContainerStatus {
+                    name: "main".into(),
+                    allocated_resources: resources(&[("cpu", cpu)]),
+                    ..ContainerStatus::default()
+                }];
+            })
+        };
+        assert_eq!(of(granted("2"), granted("1")), ClusterEvents::POD_GONE);
+        assert_eq!(of(granted("2"), granted("2")), ClusterEvents::default());
     }
 
     #[test]

@@ -306,6 +306,7 @@ impl<'w> Pass<'w, '_> {
         if trial.placed.len() < missing {
             self.release(&trial.placed);
             self.preemptions = preemptions;
+            self.searches.clear();
             decisions.preemptions.truncate(count);
             self.rooms.remove(group);
             return false;

@@ -169,6 +169,11 @@ impl<'w> Neighbours<'w> {
         }
     }
 
+    /// True if a group's rules can exclude a node.
+    pub(super) fn is_hard(&self, group: usize) -> bool {
+        self.groups[group].is_hard()
+    }
+
     /// Returns the reason why a group's rules exclude a node, if they do.
     pub(super) fn check(&self, group: usize, place: usize, nodes: &Nodes) -> Option<FilterReason> {
         let group = &self.groups[group];

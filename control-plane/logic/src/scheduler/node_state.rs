@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use trireme_proto::api::core::v1::{ContainerImage, Taint};
+use trireme_proto::api::core::v1::{ContainerImage, Pod, Taint};
 
 use super::given_devices::GivenDevices;
-use crate::world::{NodeUsage, Resources};
+use crate::{
+    facts::owners,
+    world::{NodeUsage, Resources},
+};
 
 /// State of a node during a pass.
 #[derive(Debug, Clone, Copy)]
@@ -26,6 +29,15 @@ pub struct NodeState<'w> {
     pub allocatable: &'w Resources,
     /// Used resources.
     pub usage: &'w NodeUsage,
+    /// Uids of the node's pods that the search for victims has taken away.
+    pub absent: &'w [String],
     /// Devices that this pass has given to claims, here and elsewhere.
     pub given_devices: &'w GivenDevices,
+}
+
+impl NodeState<'_> {
+    /// True if the search for victims has taken the pod away.
+    pub(super) fn is_absent(&self, pod: &Pod) -> bool {
+        self.absent.iter().any(|uid| uid == owners::uid_of(pod))
+    }
 }

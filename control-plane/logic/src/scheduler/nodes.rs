@@ -253,6 +253,7 @@ impl Row {
             images: &status.images,
             allocatable: &self.allocatable,
             usage: &self.usage,
+            absent: &[],
             given_devices,
         }
     }

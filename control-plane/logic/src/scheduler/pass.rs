@@ -15,13 +15,18 @@ use super::{
     is_ours,
     neighbours::Neighbours,
     nodes::Nodes,
-    preemption::Preemptions,
+    preemption::{Preemptions, Searches},
     profile::Profiles,
     queue::{Queue, QueuePosition},
     report::is_news,
     shape::{Shapes, UNFIT},
 };
-use crate::{devices::DeviceCache, facts::owners, object::ObjectKey, world::World};
+use crate::{
+    devices::DeviceCache,
+    facts::{owners, pods},
+    object::ObjectKey,
+    world::World,
+};
 
 /// State of a pass.
 pub(super) struct Pass<'w, 's> {
@@ -37,6 +42,7 @@ pub(super) struct Pass<'w, 's> {
     pub(super) devices: &'s mut DeviceCache,
     pub(super) neighbours: Neighbours<'w>,
     pub(super) preemptions: Preemptions<'w>,
+    pub(super) searches: Searches<'w>,
     /// Pods with claims to volumes that were assigned in this pass.
     pub(super) claimants: Vec<Claimant>,
     /// Place of the node to prefer among equals.
@@ -83,7 +89,7 @@ impl<'w> Pass<'w, '_> {
     pub(super) fn run(mut self, turns: &[QueuePosition]) -> Decisions {
         let mut decisions = Decisions::default();
         for turn in turns {
-            if decisions.bindings.len() >= self.options.limit || self.shapes.judged() >= self.limits.nodes {
+            if self.is_at_limit(&decisions) {
                 break;
             }
             let Some(pod) = self.world.get(&turn.pod).filter(|pod| is_ours(pod, self.profiles)) else {
@@ -96,6 +102,11 @@ impl<'w> Pass<'w, '_> {
             let nominated = self.nominated_place(pod);
             if let Some(place) = nominated.filter(|_| !self.queue.is_ready(&turn.pod)) {
                 self.keep_room(pod, place);
+                if !pods::status(pod).nominated_node_name.is_empty() {
+                    // The replacements of its victims must not take the volumes either.
+                    let class = self.class_of(pod);
+                    self.claim_volumes(&class, place);
+                }
                 continue;
             }
             let class = self.class_of(pod);
@@ -107,6 +118,13 @@ impl<'w> Pass<'w, '_> {
         // Assigned pods leave the queue once the world shows their nodes.
         decisions.more = self.queue.ready_count() > decisions.bindings.len();
         decisions
+    }
+
+    /// True if the pass has done as much work as it may.
+    fn is_at_limit(&self, decisions: &Decisions) -> bool {
+        decisions.bindings.len() >= self.options.limit
+            || decisions.unschedulable.len() - self.reported.len() >= self.limits.repeats
+            || self.shapes.judged() >= self.limits.nodes
     }
 
     /// Reads what decides which nodes suit a pod.
@@ -177,7 +195,7 @@ impl<'w> Pass<'w, '_> {
                 names.extend(other.attachments.get(driver).into_iter().flatten().cloned());
             }
         }
-        if volume_limits::are_too_many(self.world, node.name, &attachments) {
+        if volume_limits::are_too_many(self.world, &node, &attachments) {
             return Claims::Taken;
         }
         match (volumes.steps(&node, taken), devices.steps(class.pod, &node)) {
@@ -199,6 +217,7 @@ impl<'w> Pass<'w, '_> {
             let (nominated, why) = self.make_room(class, &refusal, decisions);
             if let Some(place) = nominated {
                 self.keep_room(class.pod, place);
+                self.claim_volumes(class, place);
                 self.nodes.at(place).name.clone_into(&mut nominated_node);
             }
             if !why.is_empty() {

@@ -3,10 +3,14 @@
 //! The pod gets a *nominated node*, and its victims there are deleted. Until they have ended, passes keep room for the pod
 //! on that node: pods of the same or a lower priority cannot use it. As in Kubernetes, victims come from one node only, and
 //! disruption budgets are respected if that is possible.
+//!
+//! Pods of one shape and priority have the same victims on a node. So a pass searches a node once for all of them, and again
+//! only after the node or a budget has changed.
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    rc::Rc,
 };
 
 use trireme_proto::api::{core::v1::Pod, meta::v1::Time, policy::v1::PodDisruptionBudget};
@@ -14,13 +18,16 @@ use trireme_proto::api::{core::v1::Pod, meta::v1::Time, policy::v1::PodDisruptio
 use super::{
     Class, Decisions, NodeState,
     filters::{self, node_affinity::only_node},
+    nodes::Nodes,
     pass::{Pass, Refusal},
 };
 use crate::{
     disruption::covers,
     facts::{owners, pods, times},
     kind::metadata_of,
-    limits::{PREEMPTION_CANDIDATES, PREEMPTION_CANDIDATES_PERCENT, VICTIM_PATIENCE_SECONDS},
+    limits::{
+        NODES_JUDGED_PER_VICTIM_SEARCH, PREEMPTION_CANDIDATES, PREEMPTION_CANDIDATES_PERCENT, VICTIM_PATIENCE_SECONDS,
+    },
     object::ObjectKey,
     world::{NodeUsage, PodRequest, World},
 };
@@ -52,34 +59,56 @@ pub(super) struct Preemptions<'w> {
     hopeless: BTreeMap<u64, i32>,
 }
 
+/// Results of the searches of a pass, by the number of the pods' shape and their priority.
+pub(super) type Searches<'w> = BTreeMap<(u64, i32), Searched<'w>>;
+
+/// Results of the searches for pods of one shape and priority.
+#[derive(Debug, Default)]
+pub(super) struct Searched<'w> {
+    /// Number of changes of nodes that are taken into account.
+    seen: usize,
+    /// Candidates by place; `None` if the node cannot be freed.
+    results: BTreeMap<usize, Option<Rc<Candidate<'w>>>>,
+}
+
+impl Searched<'_> {
+    /// Drops the results for nodes that changed.
+    fn catch_up(&mut self, nodes: &Nodes) {
+        match nodes.changed_since(self.seen) {
+            Some(changed) if !self.results.is_empty() => {
+                for place in changed {
+                    self.results.remove(place);
+                }
+            }
+            Some(_) | None => self.results.clear(),
+        }
+        self.seen = nodes.change_count();
+    }
+}
+
+/// Sort key of candidates: the lowest is best. Rules of Kubernetes: few broken budgets, low priorities, few pods, and
+/// short-lived ones.
+type Cost = (usize, i64, i64, usize, Reverse<(i64, i32)>);
+
 /// A node with the victims that make room there, the most important first.
 #[derive(Debug)]
 struct Candidate<'w> {
     place: usize,
     victims: Vec<&'w Pod>,
-    broken_budgets: usize,
+    cost: Cost,
 }
 
-impl Candidate<'_> {
-    /// Sort key: the candidate with the lowest is best. Rules of Kubernetes: few broken budgets, low priorities, few pods,
-    /// and short-lived ones.
-    fn cost(&self, now: Time) -> (usize, i64, i64, usize, Reverse<(i64, i32)>) {
-        let priorities = || self.victims.iter().map(|pod| i64::from(pods::priority(pod)));
+impl<'w> Candidate<'w> {
+    fn new(place: usize, victims: Vec<&'w Pod>, broken_budgets: usize, now: Time) -> Self {
+        let priorities = || victims.iter().map(|pod| i64::from(pods::priority(pod)));
         let highest = priorities().max().unwrap_or(i64::MIN);
         // Priorities can be negative. So that each victim costs something, they count from the lowest.
         let sum = priorities().map(|priority| priority - i64::from(i32::MIN) + 1).sum();
-        let most_important = self
-            .victims
-            .iter()
-            .filter(|pod| i64::from(pods::priority(pod)) == highest);
+        let most_important = victims.iter().filter(|pod| i64::from(pods::priority(pod)) == highest);
         let earliest = most_important.map(|pod| started_at(pod, now)).min();
-        (
-            self.broken_budgets,
-            highest,
-            sum,
-            self.victims.len(),
-            Reverse(earliest.unwrap_or((i64::MAX, 0))),
-        )
+        let started = Reverse(earliest.unwrap_or((i64::MAX, 0)));
+        let cost = (broken_budgets, highest, sum, victims.len(), started);
+        Self { place, victims, cost }
     }
 }
 
@@ -125,8 +154,7 @@ impl<'w> Pass<'w, '_> {
         } else {
             Vec::new()
         };
-        let now = self.options.now;
-        let Some(best) = candidates.into_iter().min_by_key(|candidate| candidate.cost(now)) else {
+        let Some(best) = candidates.into_iter().min_by_key(|candidate| candidate.cost) else {
             return (None, useless(refusal.helpable, self.nodes.len()));
         };
         self.note_victims(&best.victims, best.place, priority);
@@ -144,7 +172,12 @@ impl<'w> Pass<'w, '_> {
         for victim in victims {
             self.preemptions.victims.insert(owners::uid_of(*victim));
             for budget in budgets_of(self.world, victim) {
-                *self.preemptions.charged.entry(owners::key_of(budget)).or_default() += 1;
+                let charged = self.preemptions.charged.entry(owners::key_of(budget)).or_default();
+                if *charged < disruptions_allowed(budget) {
+                    // The end of its other pods may break the budget now.
+                    self.searches.clear();
+                }
+                *charged += 1;
             }
         }
         let displaced = self.preemptions.displaced.entry(place).or_insert(priority);
@@ -152,9 +185,11 @@ impl<'w> Pass<'w, '_> {
     }
 
     /// Returns nodes on which the pod can get room: all that are worth a comparison.
-    fn candidates(&mut self, class: &Class<'w>) -> Vec<Candidate<'w>> {
+    fn candidates(&mut self, class: &Class<'w>) -> Vec<Rc<Candidate<'w>>> {
         let priority = pods::priority(class.pod);
         let group = self.neighbours.group_of(class.pod, class.profile(), self.nodes);
+        // Preferences do not decide whether the pod gets room.
+        let group = group.filter(|group| self.neighbours.is_hard(*group));
         let (places, shape) = self.helpable_places(class, group);
         let known = shape.filter(|_| group.is_none());
         let is_hopeless = |shape: u64| {
@@ -168,15 +203,27 @@ impl<'w> Pass<'w, '_> {
         }
         let enough = (places.len() * PREEMPTION_CANDIDATES_PERCENT / 100).max(PREEMPTION_CANDIDATES);
         let start = usize::try_from(self.options.seed % places.len() as u64).unwrap_or(0);
+        // Rules about other pods, and claims, make the result depend on more than the node.
+        let shared = known.filter(|_| !class.has_claims()).map(|shape| (shape, priority));
+        let mut searched = shared.and_then(|key| self.searches.remove(&key)).unwrap_or_default();
+        searched.catch_up(self.nodes);
         let mut found = Vec::new();
         for place in places[start..].iter().chain(&places[..start]) {
-            if let Some(candidate) = self.try_node(class, group, *place) {
+            self.shapes.charge(1);
+            let result = searched.results.entry(*place).or_insert_with(|| {
+                self.shapes.charge(NODES_JUDGED_PER_VICTIM_SEARCH);
+                self.try_node(class, group, *place).map(Rc::new)
+            });
+            if let Some(candidate) = result {
                 let is_free = candidate.victims.is_empty();
-                found.push(candidate);
+                found.push(Rc::clone(candidate));
                 if is_free || found.len() >= enough {
                     break;
                 }
             }
+        }
+        if let Some(key) = shared {
+            self.searches.insert(key, searched);
         }
         if let Some(shape) = known.filter(|_| found.is_empty()) {
             self.preemptions.hopeless.insert(shape, priority);
@@ -219,6 +266,7 @@ impl<'w> Pass<'w, '_> {
         staying.sort_by_key(|other| importance(other, now));
         let mut trial = Trial {
             usage: self.nodes.at(place).usage.clone(),
+            absent: Vec::new(),
             class,
             group,
             place,
@@ -249,11 +297,7 @@ impl<'w> Pass<'w, '_> {
         for other in ending.iter().chain(&victims) {
             trial.shift(self, other, 1);
         }
-        is_possible.then_some(Candidate {
-            place,
-            victims,
-            broken_budgets,
-        })
+        is_possible.then(|| Candidate::new(place, victims, broken_budgets, now))
     }
 
     /// Tells for each pod whether its end, after those before it, breaks a budget.
@@ -262,12 +306,11 @@ impl<'w> Pass<'w, '_> {
         let breaks = |pod: &&'w Pod| {
             let mut breaks = false;
             for budget in budgets_of(self.world, pod) {
-                let status = budget.status.as_ref();
                 let key = owners::key_of(budget);
                 let charged = self.preemptions.charged.get(&key).copied().unwrap_or(0);
                 let taken = taken.entry(key).or_insert(charged);
                 *taken += 1;
-                breaks |= *taken > status.map_or(0, |status| status.disruptions_allowed);
+                breaks |= *taken > disruptions_allowed(budget);
             }
             breaks
         };
@@ -288,6 +331,8 @@ impl<'w> Pass<'w, '_> {
 /// A node with some of its pods taken away.
 struct Trial<'a> {
     usage: NodeUsage,
+    /// Uids of the pods that are taken away. They matter only to a pod with claims.
+    absent: Vec<String>,
     class: &'a Class<'a>,
     group: Option<usize>,
     place: usize,
@@ -299,8 +344,12 @@ impl Trial<'_> {
         let request = PodRequest::of(other);
         if amount > 0 {
             self.usage.add(&request);
+            self.absent.retain(|uid| uid != owners::uid_of(other));
         } else {
             self.usage.remove(&request);
+            if self.class.has_claims() {
+                self.absent.push(owners::uid_of(other).to_owned());
+            }
         }
         if let Some(group) = self.group {
             pass.neighbours.shift(group, other, self.place, pass.nodes, amount);
@@ -311,6 +360,7 @@ impl Trial<'_> {
     fn fits(&self, pass: &Pass<'_, '_>) -> bool {
         let node = NodeState {
             usage: &self.usage,
+            absent: &self.absent,
             ..pass.nodes.at(self.place)
         };
         let is_allowed = |group| pass.neighbours.check(group, self.place, pass.nodes).is_none();
@@ -327,6 +377,10 @@ fn budgets_of<'w>(world: &'w World, pod: &'w Pod) -> impl Iterator<Item = &'w Po
         let is_charged = status.is_some_and(|status| status.disrupted_pods.contains_key(&meta.name));
         !is_charged && covers(budget, pod)
     })
+}
+
+fn disruptions_allowed(budget: &PodDisruptionBudget) -> i32 {
+    budget.status.as_ref().map_or(0, |status| status.disruptions_allowed)
 }
 
 /// Sort key: the pod with the lowest is the most important. Among pods of one priority, those that can run on no other node

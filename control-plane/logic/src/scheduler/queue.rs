@@ -186,19 +186,25 @@ impl Queue {
     }
 
     /// Starts a pass: returns at most `most` pods to try, in order. Among them are the sleeping pods for which room is kept.
+    ///
+    /// It also wakes at most `most` pods. If more are due it returns none, so that no pod gets ahead of one that still sleeps.
     pub(super) fn begin_pass(&mut self, now_ms: u64, most: usize) -> Vec<QueuePosition> {
-        let events = std::mem::take(&mut self.events);
-        self.wake_on(events, now_ms);
-        while let Some((since_ms, pod)) = self.sleeping_since.first().cloned()
-            && since_ms + REFUSED_POD_RETRY_MS <= now_ms
-        {
+        let mut allowed = 0..most;
+        while let Some(pod) = self.next_to_wake(now_ms) {
+            if allowed.next().is_none() {
+                return Vec::new();
+            }
             self.wake(&pod, now_ms);
         }
+        self.events = ClusterEvents::default();
         // A few pods are tried again before their pause ends, if there is nothing else to do.
         let is_idle = self.ready.is_empty() && self.pausing.len() <= EARLY_ATTEMPTS;
         while let Some((until_ms, pod)) = self.pausing.first().cloned()
             && (until_ms <= now_ms || is_idle)
         {
+            if allowed.next().is_none() {
+                return Vec::new();
+            }
             self.set(&pod, State::Ready);
         }
         let ready = self.ready.iter().take(most).cloned();
@@ -207,6 +213,19 @@ impl Queue {
         }
         let all: BTreeSet<QueuePosition> = ready.chain(self.holders.iter().cloned()).collect();
         all.into_iter().collect()
+    }
+
+    /// Returns a sleeping pod that the latest events can help, or that has slept for the longest time allowed.
+    fn next_to_wake(&self, now_ms: u64) -> Option<Arc<ObjectKey>> {
+        let mut helped = self
+            .sleeping
+            .iter()
+            .filter(|(wakes_on, _)| wakes_on.intersects(self.events));
+        let overdue = || {
+            let (since_ms, pod) = self.sleeping_since.first()?;
+            (since_ms + REFUSED_POD_RETRY_MS <= now_ms).then_some(pod)
+        };
+        helped.find_map(|(_, pods)| pods.first()).or_else(overdue).cloned()
     }
 
     /// True if the next pass tries the pod.
@@ -276,6 +295,12 @@ impl Queue {
         }
     }
 
+    /// Lets a pod sleep whatever happens in the cluster. Others may find the room that it had.
+    pub(super) fn set_aside(&mut self, pod: &ObjectKey, now_ms: u64) {
+        self.refuse(pod, ClusterEvents::default(), "", now_ms);
+        self.events = ClusterEvents::ALL;
+    }
+
     /// Takes back the last pass, because not all its writes succeeded. These pods are ready again, and the others that it
     /// refused may find the room that it gave away.
     pub(super) fn retry(&mut self, pods: impl IntoIterator<Item = ObjectKey>) {
@@ -310,6 +335,11 @@ impl Queue {
             }
         }
         self.pods.insert(key, waiting);
+    }
+
+    /// Returns the number of ready, of pausing and of sleeping pods.
+    pub(super) fn lengths(&self) -> [usize; 3] {
+        [self.ready.len(), self.pausing.len(), self.sleeping_since.len()]
     }
 
     /// Returns the number of pods to try in the next pass.
@@ -515,5 +545,25 @@ mod tests {
         }
         assert_eq!(cluster.refuse_all(ClusterEvents::NODE_ADDED, 0).len(), PODS_PER_PASS);
         assert_eq!(cluster.refuse_all(ClusterEvents::NODE_ADDED, 0).len(), 1);
+    }
+
+    #[test]
+    fn a_pass_wakes_a_limited_number_of_pods_and_keeps_their_order() {
+        let mut cluster = Cluster::new();
+        for (name, priority) in [("a", 0), ("b", 0), ("c", 1)] {
+            let mut pod = mk_pod("default", name);
+            pod.spec.as_mut().unwrap().priority = Some(priority);
+            cluster.put(pod);
+        }
+        cluster.refuse_all(ClusterEvents::NODE_ADDED, 0);
+        cluster.put(mk_node("a"));
+        assert!(cluster.queue.begin_pass(REFUSED_POD_PAUSE_MS, 2).is_empty());
+        assert_eq!(
+            (cluster.queue.ready_count(), cluster.queue.next_pass_ms()),
+            (2, Some(0))
+        );
+        let turns = cluster.queue.begin_pass(REFUSED_POD_PAUSE_MS, 2);
+        let names: Vec<&str> = turns.iter().map(|turn| turn.pod.name.as_str()).collect();
+        assert_eq!(names, ["c", "a"]);
     }
 }

@@ -130,7 +130,9 @@ impl FilterReason {
             | Self::Insufficient { .. }
             | Self::PodAntiAffinity
             | Self::ExistingPodAntiAffinity
-            | Self::TopologySpread => true,
+            | Self::TopologySpread
+            | Self::ClaimInUse
+            | Self::TooManyVolumes => true,
             Self::NodeUnschedulable
             | Self::NodeName
             | Self::OtherNode
@@ -146,8 +148,6 @@ impl FilterReason {
             | Self::NotEnoughStorage
             | Self::DevicesElsewhere
             | Self::NoDevices
-            | Self::ClaimInUse
-            | Self::TooManyVolumes
             | Self::OtherDomain
             | Self::PodGroup { .. } => false,
         }

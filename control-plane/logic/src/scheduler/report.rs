@@ -24,7 +24,10 @@ const PREEMPTED: &str = "PreemptionByScheduler";
 impl Decisions {
     /// Returns writes and events: first all bindings, then steps for volumes, then changed messages.
     pub fn outcome(&self, world: &World, options: &Options) -> Outcome {
-        let mut outcome = Outcome::default();
+        let mut outcome = Outcome {
+            outlasts_refusals: true,
+            ..Outcome::default()
+        };
         for binding in &self.bindings {
             if let Some(pod) = world.get::<Pod>(&binding.pod) {
                 let message = format!("Successfully assigned {} to {}", binding.pod, binding.node);

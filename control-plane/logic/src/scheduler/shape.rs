@@ -44,7 +44,7 @@ struct ShapeKey {
     claims: ClaimKey,
 }
 
-/// What the claims of a pod change about its shape.
+/// Part of a pod's shape that comes from its claims.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum ClaimKey {
     /// Nothing, because it has none.
@@ -189,6 +189,11 @@ impl Shapes {
     /// Returns the number of nodes judged since the pass began.
     pub(super) fn judged(&self) -> usize {
         self.judged
+    }
+
+    /// Counts other work of the pass as this number of judged nodes.
+    pub(super) fn charge(&mut self, nodes: usize) {
+        self.judged += nodes;
     }
 
     /// Starts a pass.

@@ -70,6 +70,8 @@ pub fn refusal(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<&'
         Some("NodePath only supports the volume mode Filesystem")
     } else if spec.selector.is_some() {
         Some("claim.Spec.Selector is not supported")
+    } else if spec.data_source.is_some() || spec.data_source_ref.is_some() {
+        Some("dataSource is not supported; the volume would be empty")
     } else if class.volume_binding_mode.as_deref() != Some("WaitForFirstConsumer") {
         Some("configuration error, no node was specified; the class needs volumeBindingMode WaitForFirstConsumer")
     } else {

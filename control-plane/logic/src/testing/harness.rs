@@ -17,7 +17,8 @@ use trireme_proto::api::{
 use crate::{
     account_tokens::stored::TOKEN,
     controller::{
-        Conflict, Context, Controller, Effect, EventRecord, Outcome, Refusal, Write, batches, effect_of, is_released,
+        Action, Conflict, Context, Controller, Effect, EventRecord, Outcome, Refusal, Write, batches, effect_of,
+        is_released,
     },
     controllers::{self, names, recognition::recognizes},
     facts::{conditions, owners, pods, times},
@@ -68,6 +69,10 @@ pub(crate) struct Harness {
     pub(crate) stumbles: bool,
     /// Maximum number of pods, as if by a quota.
     pub(crate) pod_quota: usize,
+    /// Objects that loops can only delete, as if they were at the size limit, with the number of refused writes.
+    pub(crate) full: BTreeMap<ObjectKey, usize>,
+    /// Refusals that did not end the last list of writes.
+    skipped: Vec<Refusal>,
     controllers: Vec<Box<dyn Controller>>,
     queues: Vec<Queue>,
     pending: VecDeque<(Mutation, i64)>,
@@ -135,6 +140,8 @@ impl Harness {
             lags: false,
             stumbles: false,
             pod_quota: usize::MAX,
+            full: BTreeMap::new(),
+            skipped: Vec::new(),
             controllers,
             queues,
             pending: VecDeque::new(),
@@ -389,6 +396,7 @@ impl Harness {
             None => self.queues[index].timers.remove(&key),
         };
         let result = self.execute(outcome);
+        let result = result.and(self.skipped.pop().map_or(Ok(()), |refusal| Err(Some(refusal))));
         if let Err(Some(refusal)) = &result {
             let told = self.controllers[index].on_refusal(&self.view, &key, refusal, &context);
             // If these writes fail, too, the next attempt repeats them.
@@ -430,13 +438,18 @@ impl Harness {
         if has_failed {
             self.scheduler.retry();
         }
-        has_failed || self.revision > before
+        let mut events = Vec::new();
+        self.scheduler
+            .set_aside(&self.view, &self.skipped, self.monotonic_ms, &mut events);
+        self.events.append(&mut events);
+        has_failed || !self.skipped.is_empty() || self.revision > before
     }
 
     /// Executes writes in batches, as the control plane does. The error is the refusal of a write for its content, if
     /// there was one.
     fn execute(&mut self, outcome: Outcome) -> Result<(), Option<Refusal>> {
         self.events.extend(outcome.events);
+        self.skipped.clear();
         let mut writes = outcome.writes;
         if let Some(mut order) = outcome.token_order {
             let token = format!("signed-{}", self.revision);
@@ -449,17 +462,13 @@ impl Harness {
                 if self.stumbles && self.next_random().is_multiple_of(4) {
                     return Err(None);
                 }
-                let (action, info, name) = write.target();
-                let name = name.to_owned();
-                if let Err(Refused(message)) = self.write(write)
-                    && result.is_ok()
-                {
-                    result = Err(message.map(|message| Refusal {
-                        action,
-                        info,
-                        name,
-                        message,
-                    }));
+                let target = write.target();
+                let Err(Refused(message)) = self.write(write) else {
+                    continue;
+                };
+                match message.map(|message| Refusal::new(target, message)) {
+                    Some(refusal) if outcome.outlasts_refusals => self.skipped.push(refusal),
+                    refusal => result = result.and(Err(refusal)),
                 }
             }
             result?;
@@ -469,6 +478,12 @@ impl Harness {
 
     /// Executes a write of a loop and counts it.
     fn write(&mut self, mut write: Write) -> Result<(), Refused> {
+        if let (Action::Update, _, key) = write.target()
+            && let Some(refused) = self.full.get_mut(&key)
+        {
+            *refused += 1;
+            return Err(Refused(Some(format!("{key} is too large"))));
+        }
         if let Write::Create(object) = &mut write {
             *self.created.entry(object.info().plural).or_default() += 1;
             self.review(&mut **object)?;

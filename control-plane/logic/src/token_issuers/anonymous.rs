@@ -32,7 +32,7 @@ struct SentCondition {
 impl AnonymousAccess {
     /// Returns true if callers without credentials may use the path.
     #[must_use]
-    pub fn admits(&self, path: &str) -> bool {
+    pub fn allows(&self, path: &str) -> bool {
         match self {
             Self::Everywhere => true,
             Self::Paths(paths) => paths.contains(path),
@@ -86,11 +86,11 @@ mod tests {
         ] {
             let access = parsed(sent).expect(sent);
             assert_eq!(
-                (access.admits("/livez"), access.admits("/api/v1/pods")),
+                (access.allows("/livez"), access.allows("/api/v1/pods")),
                 (live, pods),
                 "{sent}"
             );
-            assert_eq!(access.admits("/livez/ping"), pods, "paths match as a whole");
+            assert_eq!(access.allows("/livez/ping"), pods, "paths match as a whole");
         }
         for (sent, why) in [
             (

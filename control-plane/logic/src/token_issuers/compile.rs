@@ -57,7 +57,7 @@ impl UserMappings {
         Self {
             required,
             claim_rules,
-            // An empty claim identifies nobody. The missing mapping was reported.
+            // An empty claim identifies no user. The missing mapping was reported.
             username: username.unwrap_or_else(|| Mapping::claim("", "")),
             groups,
             uid,
@@ -209,7 +209,7 @@ fn is_reserved(key: &str) -> bool {
     })
 }
 
-/// Refuses a user name that is made from an address of which nobody knows whether it belongs to the user.
+/// Refuses a user name that is made from an unverified email address.
 fn check_email(
     username: Option<&Mapping>,
     extra: &[(String, Expression)],

@@ -72,9 +72,6 @@ impl Mapping {
 
 impl UserMappings {
     /// Returns the user that the claims describe.
-    ///
-    /// # Errors
-    /// [`IssuedTokenError`].
     pub(super) fn user(&self, claims: &Value) -> Result<UserInfo, IssuedTokenError> {
         for (name, value) in &self.required {
             if claims.get(name).and_then(Value::as_str) != Some(value) {

@@ -16,9 +16,19 @@ pub fn object_name(rule: NameRule, name: &str) -> Vec<String> {
     match rule {
         NameRule::DnsSubdomain | NameRule::CustomObject => dns_subdomain(name),
         NameRule::DnsLabel => dns_label(name),
-        NameRule::PathSegment => path_segment(name),
+        NameRule::PathSegment => name_in_requests(name),
         NameRule::IpAddress => canonical_ip_address(name),
     }
+}
+
+/// Validates a name in the path of a request. An object with any other name could not be read or deleted.
+pub fn name_in_requests(name: &str) -> Vec<String> {
+    let mut complaints = path_segment(name);
+    complaints.extend(too_long(name, limits::NAME_BYTES));
+    if name.bytes().any(|byte| byte < b' ') {
+        complaints.push("may not contain control characters".to_owned());
+    }
+    complaints
 }
 
 /// Validates the prefix of a generated name. It may end with a dash.
@@ -422,6 +432,19 @@ mod tests {
         assert!(!object_name_prefix(NameRule::DnsSubdomain, "Web-").is_empty());
         assert!(!object_name_prefix(NameRule::DnsSubdomain, "-").is_empty());
         assert!(object_name_prefix(NameRule::PathSegment, "..").is_empty());
+    }
+
+    #[test]
+    fn an_object_has_only_a_name_that_requests_can_use() {
+        let long = "a".repeat(limits::NAME_BYTES + 1);
+        for (name, is_valid) in [
+            (&long[1..], true),
+            (long.as_str(), false),
+            ("a:b c", true),
+            ("a\tb", false),
+        ] {
+            assert_eq!(object_name(NameRule::PathSegment, name).is_empty(), is_valid, "{name}");
+        }
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub struct ConversionReview<'a> {
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", default)]
-struct Answer {
+struct ReviewEnvelope {
     api_version: String,
     kind: String,
     response: Option<Response>,
@@ -103,7 +103,7 @@ impl ConversionReview<'_> {
     }
 
     fn returned(&self, text: &[u8]) -> Result<Vec<Value>, String> {
-        let answer: Answer = serde_json::from_slice(text).map_err(|error| error.to_string())?;
+        let answer: ReviewEnvelope = serde_json::from_slice(text).map_err(|error| error.to_string())?;
         // Webhooks for the older version often return neither a type nor an id.
         let is_strict = self.version == ReviewVersion::V1;
         if is_strict && (&answer.api_version, answer.kind.as_str()) != (&self.api_version(), KIND) {

@@ -79,7 +79,7 @@ pub struct Verdict {
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", default)]
-struct Answer {
+struct ReviewEnvelope {
     api_version: String,
     kind: String,
     response: Option<Response>,
@@ -175,7 +175,7 @@ impl Verdict {
     /// # Errors
     /// The reason why the response is not valid.
     pub fn read(text: &[u8], version: ReviewVersion, uid: &str, is_mutating: bool) -> Result<Self, String> {
-        let answer: Answer = serde_json::from_slice(text)
+        let answer: ReviewEnvelope = serde_json::from_slice(text)
             .map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))?;
         let response = answer.response.ok_or("webhook response was absent")?;
         let expected = format!("{GROUP}/{}", version.as_str());
@@ -222,9 +222,15 @@ impl Response {
         if !is_mutating {
             return Ok(Vec::new());
         }
-        STANDARD
+        let patch = STANDARD
             .decode(patch)
-            .map_err(|error| format!("response.patch is not base64: {error}"))
+            .map_err(|error| format!("response.patch is not base64: {error}"))?;
+        // Go encodes a list without operations as null.
+        Ok(if patch.trim_ascii() == b"null" {
+            Vec::new()
+        } else {
+            patch
+        })
     }
 }
 
@@ -290,6 +296,13 @@ mod tests {
     fn read(response: &Value, is_mutating: bool) -> Result<Verdict, String> {
         let answer = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response});
         Verdict::read(answer.to_string().as_bytes(), ReviewVersion::V1, "u1", is_mutating)
+    }
+
+    #[test]
+    fn a_patch_of_null_changes_nothing() {
+        let response =
+            json!({"uid": "u1", "allowed": true, "patch": STANDARD.encode("null"), "patchType": "JSONPatch"});
+        assert!(read(&response, true).expect("a verdict").patch.is_empty());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What claims use of the devices that drivers offer.
+//! Tracks the share of each offered device that claims use.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -48,11 +48,13 @@ pub fn take_excerpt(object: &mut dyn Object) {
     }
 }
 
-/// True if the manager set the schedule of a CronJob. A new schedule has no times before that.
+/// True if the manager set the schedule of a CronJob or its time zone. A new schedule has no times before that.
 fn owns_schedule(entry: &ManagedFieldsEntry) -> bool {
-    const SCHEDULE: &[u8] = br#""f:schedule""#;
+    const NAMES: [&[u8]; 2] = [br#""f:schedule""#, br#""f:timeZone""#];
     let fields = entry.fields_v1.as_ref().map_or(&[][..], |fields| &fields.raw);
-    fields.windows(SCHEDULE.len()).any(|part| part == SCHEDULE)
+    NAMES
+        .iter()
+        .any(|name| fields.windows(name.len()).any(|part| part == *name))
 }
 
 /// Returns the time of the last write according to the managed fields. It decides when an event expires.

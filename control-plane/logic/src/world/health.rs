@@ -136,11 +136,6 @@ impl NodeHealthBook {
         self.nodes.remove(node);
     }
 
-    /// Returns the nodes with a sign of life, sorted by name.
-    pub fn nodes(&self) -> impl Iterator<Item = &str> {
-        self.nodes.keys().map(String::as_str)
-    }
-
     /// Returns the last sign of life of a node, or `None` if there was none under this leader.
     pub fn last(&self, node: &str) -> Option<&SignOfLife> {
         self.nodes.get(node)

@@ -15,6 +15,7 @@ use trireme_proto::api::{
 };
 
 use super::{
+    configuration::ConfigurationUsers,
     node_changes::NodeChanges,
     table::TypeKey,
     usage::{NodeUsage, PodRequest, need_the_same},
@@ -46,6 +47,7 @@ pub(super) struct Index {
     /// Pods by the PodGroup that they name.
     pods_by_group: BTreeMap<ObjectKey, KeySet>,
     node_changes: NodeChanges,
+    configuration_users: ConfigurationUsers,
     /// Number of unfinished pods on nodes by priority.
     running_by_priority: BTreeMap<i32, usize>,
 }
@@ -154,6 +156,7 @@ impl Index {
             let node = pods::spec(old).node_name.as_str();
             if let Some(entry) = self.pods_by_node.get_mut(node) {
                 self.node_changes.note(node);
+                self.configuration_users.remove(old);
                 entry.keys.remove(&**key);
                 if !pods::is_finished(old) {
                     entry.usage.remove(&PodRequest::of(old));
@@ -185,6 +188,7 @@ impl Index {
             let node = pods::spec(new).node_name.as_str();
             if !node.is_empty() {
                 self.node_changes.note(node);
+                self.configuration_users.add(new);
                 let entry = self.pods_by_node.entry(node.into()).or_default();
                 entry.keys.insert(Arc::clone(key));
                 if !pods::is_finished(new) {
@@ -258,6 +262,10 @@ impl Index {
         self.running_by_priority
             .first_key_value()
             .map(|(priority, _)| *priority)
+    }
+
+    pub(super) fn configuration_users(&self) -> &ConfigurationUsers {
+        &self.configuration_users
     }
 
     pub(super) fn node_changes(&self) -> &NodeChanges {

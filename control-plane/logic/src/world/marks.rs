@@ -12,7 +12,10 @@ use std::{
 };
 
 use trireme_proto::{
-    api::core::v1::{Event, Pod, Service},
+    api::{
+        batch::v1::Job,
+        core::v1::{Event, Pod, Service},
+    },
     selector::{Condition, FieldSelector, LabelSelector},
 };
 
@@ -37,6 +40,9 @@ const SELECTOR: &str = "selector";
 /// Sorts of the marks for the cluster IPs and node ports of a Service.
 const CLUSTER_IP: &str = "clusterIP";
 const NODE_PORT: &str = "nodePort";
+
+/// Sort of the mark of Jobs that can adopt any pod.
+const MANUAL_SELECTOR: &str = "manualSelector";
 
 /// The index.
 #[derive(Debug, Default)]
@@ -149,6 +155,13 @@ impl Marks {
         self.services_with(mark(NODE_PORT, "", &port.to_string()))
     }
 
+    /// Returns keys in a namespace that include those of all Jobs with a manual selector, sorted.
+    pub(super) fn jobs_with_manual_selector(&self, namespace: &str) -> Vec<&ObjectKey> {
+        let of_jobs = self.kinds.get(&TypeKey::of(&Job::INFO));
+        let carriers = of_jobs.and_then(|marks| marks.get(&mark(MANUAL_SELECTOR, "", "")));
+        carriers.map_or_else(Vec::new, |carriers| carriers.within(namespace, usize::MAX))
+    }
+
     fn services_with(&self, mark: u64) -> Vec<&ObjectKey> {
         let of_services = self.kinds.get(&TypeKey::of(&Service::INFO));
         let carriers = of_services.and_then(|marks| marks.get(&mark));
@@ -206,7 +219,7 @@ fn carry_the_same(info: &KindInfo, old: &dyn Object, new: &dyn Object) -> bool {
     let is_same = |path: &&str| old.selectable_field(path) == new.selectable_field(path);
     old.metadata().labels == new.metadata().labels
         && fields_of(info).iter().all(is_same)
-        && service_marks(old) == service_marks(new)
+        && spec_marks(old) == spec_marks(new)
 }
 
 /// Returns every mark of an object.
@@ -220,12 +233,16 @@ fn marks_of(info: &KindInfo, object: Option<&dyn Object>) -> BTreeSet<u64> {
         let value = object.selectable_field(path).filter(|value| !value.is_empty());
         marks.extend(value.map(|value| field_mark(path, &value)));
     }
-    marks.extend(service_marks(object));
+    marks.extend(spec_marks(object));
     marks
 }
 
-/// Returns the marks that only Services have.
-fn service_marks(object: &dyn Object) -> Vec<u64> {
+/// Returns the marks that only Jobs and Services have.
+fn spec_marks(object: &dyn Object) -> Vec<u64> {
+    let job = object.as_any().downcast_ref::<Job>();
+    if job.and_then(|job| job.spec.as_ref()?.manual_selector) == Some(true) {
+        return vec![mark(MANUAL_SELECTOR, "", "")];
+    }
     let service = object.as_any().downcast_ref::<Service>();
     let Some(spec) = service.and_then(|service| service.spec.as_ref()) else {
         return Vec::new();

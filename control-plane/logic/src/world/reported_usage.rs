@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use trireme_proto::{
     api::{
-        core::v1::{Node, Pod},
+        core::v1::{ComponentStatus, Node, Pod},
         metrics::v1beta1::NodeMetrics,
     },
     v1::{PodUsage, UsageReport},
@@ -15,7 +15,7 @@ use trireme_proto::{
 use super::World;
 use crate::{
     kind::{Kind, KindInfo, metadata_of},
-    kinds::{self, node_metrics, pod_metrics},
+    kinds::{self, component_statuses, node_metrics, pod_metrics},
     object::{Object, ObjectKey},
 };
 
@@ -62,6 +62,10 @@ impl ReportedUsage {
     /// Makes the objects of a kind of `metrics.k8s.io`: one if `key` has a name, else all of its namespace or of the
     /// cluster. Nodes and pods without reported usage have none.
     pub fn objects(&self, world: &World, info: &KindInfo, key: &ObjectKey) -> Vec<Box<dyn Object>> {
+        if kinds::is_same(info, &ComponentStatus::INFO) {
+            let all = component_statuses(&key.name).into_iter();
+            return all.map(|status| Box::new(status) as Box<dyn Object>).collect();
+        }
         let of_node = |node: &Node| {
             let report = self.node(&metadata_of(node).name)?;
             Some(Box::new(node_metrics(node, report.node.as_ref()?)) as Box<dyn Object>)
@@ -136,6 +140,7 @@ mod tests {
         assert_eq!(find(&PodMetrics::INFO, "bank", ""), "");
         assert_eq!(find(&NodeMetrics::INFO, "", ""), "n1 n2");
         assert_eq!(find(&NodeMetrics::INFO, "", "n2"), "n2");
+        assert_eq!(find(&ComponentStatus::INFO, "", "scheduler"), "scheduler");
         usage.forget("n1");
         assert!(usage.node("n1").is_none() && usage.nodes().count() == 2);
     }

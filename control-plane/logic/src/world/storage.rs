@@ -44,7 +44,7 @@ impl StorageIndex {
                 replace(&mut self.pods_by_claim, &change.key, &keys(old), keys(new));
             }
         } else if let Some((_, new)) = change.of::<PersistentVolumeClaim>() {
-            let is_unbound = new.is_some_and(|claim| !storage::is_bound(claim));
+            let is_unbound = new.is_some_and(|claim| !storage::is_bound(claim) || storage::is_lost(claim));
             set(&mut self.unbound_claims, &change.key, is_unbound);
         } else if let Some((old, new)) = change.of::<PersistentVolume>() {
             let claims =
@@ -121,7 +121,7 @@ impl World {
         volumes.into_iter().flatten().filter_map(|key| self.get(key))
     }
 
-    /// Returns the claims that are not bound, sorted by key.
+    /// Returns the claims that are not bound or have lost their volume, sorted by key.
     pub fn unbound_claims(&self) -> impl Iterator<Item = &PersistentVolumeClaim> {
         self.storage.unbound_claims.iter().filter_map(|key| self.get(key))
     }

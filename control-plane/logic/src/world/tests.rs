@@ -308,3 +308,18 @@ fn host_ports_conflict_by_address() {
     let kept = labels(&[("a", "b")]);
     assert_eq!(kept, BTreeMap::from([("a".to_owned(), "b".to_owned())]));
 }
+
+#[test]
+fn huge_requests_leave_the_sums_of_a_node_intact() {
+    let request = |amount| {
+        let requests = [("cpu", amount), ("memory", amount), ("example.com/card", amount)];
+        PodRequest::of(&mk_pod_with_requests("default", "web", &requests))
+    };
+    let (mut usage, huge) = (NodeUsage::default(), request("7Ei"));
+    usage.add(&request("1"));
+    let before = usage.clone();
+    (0..3).for_each(|_| usage.add(&huge));
+    assert_eq!(usage.resources.memory_bytes, 1 + 3 * crate::limits::COUNTED_REQUEST_MAX);
+    (0..3).for_each(|_| usage.remove(&huge));
+    assert_eq!(usage, before);
+}

@@ -10,7 +10,7 @@ use trireme_proto::api::{
     meta::v1::Quantity,
 };
 
-use crate::facts::pods;
+use crate::{facts::pods, limits::COUNTED_REQUEST_MAX};
 
 /// Thousandths of a CPU that scores assume for a container without a request.
 const SCORED_MILLI_CPU: i64 = 100;
@@ -89,18 +89,19 @@ impl Resources {
 
     /// Adds `other`, or subtracts it if `sign` is -1.
     pub fn add(&mut self, other: &Self, sign: i64) {
-        self.milli_cpu = self.milli_cpu.saturating_add(sign.saturating_mul(other.milli_cpu));
-        self.memory_bytes = self
-            .memory_bytes
-            .saturating_add(sign.saturating_mul(other.memory_bytes));
-        self.ephemeral_storage_bytes = self
-            .ephemeral_storage_bytes
-            .saturating_add(sign.saturating_mul(other.ephemeral_storage_bytes));
-        self.pods = self.pods.saturating_add(sign.saturating_mul(other.pods));
+        self.combine(other, |own, other| own.saturating_add(sign.saturating_mul(other)));
+    }
+
+    /// Replaces each amount by a function of it and that of `other`.
+    fn combine(&mut self, other: &Self, function: impl Fn(i64, i64) -> i64) {
+        self.milli_cpu = function(self.milli_cpu, other.milli_cpu);
+        self.memory_bytes = function(self.memory_bytes, other.memory_bytes);
+        self.ephemeral_storage_bytes = function(self.ephemeral_storage_bytes, other.ephemeral_storage_bytes);
+        self.pods = function(self.pods, other.pods);
         for (name, amount) in &other.extended {
-            let sum = self.extended.entry(name.clone()).or_default();
-            *sum = sum.saturating_add(sign.saturating_mul(*amount));
-            if *sum == 0 {
+            let result = self.extended.entry(name.clone()).or_default();
+            *result = function(*result, *amount);
+            if *result == 0 {
                 self.extended.remove(name);
             }
         }
@@ -167,8 +168,8 @@ impl PodRequest {
         resources.add(&Resources::from_list(&spec.overhead), 1);
         resources.pods = 1;
         Self {
-            scored_milli_cpu: resources.milli_cpu + bare_cpu * SCORED_MILLI_CPU,
-            scored_memory_bytes: resources.memory_bytes + bare_memory * SCORED_MEMORY_BYTES,
+            scored_milli_cpu: resources.milli_cpu.min(COUNTED_REQUEST_MAX) + bare_cpu * SCORED_MILLI_CPU,
+            scored_memory_bytes: resources.memory_bytes.min(COUNTED_REQUEST_MAX) + bare_memory * SCORED_MEMORY_BYTES,
             resources,
             host_ports: host_ports(pod),
         }
@@ -210,15 +211,17 @@ impl NodeUsage {
             .any(|(held, _)| held.conflicts(wanted))
     }
 
+    /// Sums wrap and do not saturate, so that a removal undoes exactly what the addition did.
     fn change(&mut self, pod: &PodRequest, sign: i64) {
-        self.resources.add(&pod.resources, sign);
-        self.scored_milli_cpu += sign * pod.scored_milli_cpu;
-        self.scored_memory_bytes += sign * pod.scored_memory_bytes;
+        let shift = |sum: i64, amount: i64| sum.wrapping_add(sign * amount.clamp(0, COUNTED_REQUEST_MAX));
+        self.resources.combine(&pod.resources, shift);
+        self.scored_milli_cpu = shift(self.scored_milli_cpu, pod.scored_milli_cpu);
+        self.scored_memory_bytes = shift(self.scored_memory_bytes, pod.scored_memory_bytes);
     }
 }
 
 /// True if two versions of a pod with the same spec have the same needs. Most reports of nodes change no resources.
-pub(super) fn need_the_same(old: &Pod, new: &Pod) -> bool {
+pub(crate) fn need_the_same(old: &Pod, new: &Pod) -> bool {
     let is_same = |one: &[ContainerStatus], other: &[ContainerStatus]| {
         let mut pairs = one.iter().zip(other);
         one.len() == other.len()

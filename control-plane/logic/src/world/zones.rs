@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use trireme_proto::api::core::v1::Node;
+use trireme_proto::api::{core::v1::Node, meta::v1::Time};
 
 use crate::{facts::conditions, kind::metadata_of};
 
@@ -46,12 +46,6 @@ impl Zone {
             region: label(REGION_LABEL),
             zone: label(ZONE_LABEL),
         }
-    }
-
-    /// True if the node is in this zone.
-    pub fn contains(&self, node: &Node) -> bool {
-        let label = |key: &str| metadata_of(node).labels.get(key).map_or("", String::as_str);
-        self.region == label(REGION_LABEL) && self.zone == label(ZONE_LABEL)
     }
 }
 
@@ -113,7 +107,16 @@ fn counted(node: &Node) -> Option<(Zone, bool)> {
     if metadata_of(node).labels.contains_key(EXCLUDED_LABEL) {
         return None;
     }
+    Some((Zone::of(node), unready_since(node).is_none()))
+}
+
+/// Returns the time since which a node is not ready. `None` if it is ready.
+pub(crate) fn unready_since(node: &Node) -> Option<Time> {
     let conditions = node.status.as_ref().map_or(&[][..], |status| &status.conditions);
-    let is_ready = conditions::find(conditions, "Ready").is_some_and(|ready| ready.status == "True");
-    Some((Zone::of(node), is_ready))
+    let since = match conditions::find(conditions, "Ready") {
+        Some(ready) if ready.status == "True" => return None,
+        Some(ready) => ready.last_transition_time,
+        None => metadata_of(node).creation_timestamp,
+    };
+    Some(since.unwrap_or_default())
 }

@@ -3,6 +3,7 @@
 pub(crate) mod defaults;
 pub(crate) mod embedded;
 pub(crate) mod nulls;
+pub(crate) mod numbers;
 pub(crate) mod pruning;
 
 /// Fields that every object has, whatever its schema says.

@@ -6,6 +6,7 @@ use trireme_proto::v1;
 use trireme_store::{Alarm, AlarmKind, Member, WHOLE_CLUSTER};
 
 use super::ApiError;
+use crate::backups::{BACKUP_FAILED, BACKUP_STALE};
 
 /// Kind of the alarm about unready nodes. It is not stored.
 const EVICTIONS_PAUSED: &str = "EvictionsPaused";
@@ -88,6 +89,9 @@ pub(crate) fn kind_from_wire(kind: &str) -> Result<AlarmKind, ApiError> {
         EVICTIONS_PAUSED => Err(ApiError::bad_request(
             "the alarm EvictionsPaused ends when most nodes are ready again",
         )),
+        BACKUP_STALE | BACKUP_FAILED => Err(ApiError::bad_request(format!(
+            "the alarm {kind} ends with its cause; try `trireme cluster backup now`"
+        ))),
         other => Err(ApiError::bad_request(format!(
             "there is no alarm {other:?}; the kinds are NoSpace and Corrupt"
         ))),

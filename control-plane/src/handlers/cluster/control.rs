@@ -14,6 +14,9 @@ pub(crate) trait ClusterControl: Send + Sync + 'static {
     /// Returns the members that this server knows, ordered by id.
     fn members(&self) -> Vec<Member>;
 
+    /// Returns the cluster version, as far as this server knows.
+    fn cluster_version(&self) -> u32;
+
     /// Returns a Raft id that was never used and will never be used again.
     ///
     /// # Errors
@@ -77,6 +80,10 @@ impl ClusterControl for Store {
 
     fn members(&self) -> Vec<Member> {
         Self::members(self)
+    }
+
+    fn cluster_version(&self) -> u32 {
+        Self::cluster_version(self)
     }
 
     async fn allocate_server_id(&self) -> Result<u64, ApiError> {

@@ -1,12 +1,15 @@
 //! Admits servers and nodes that present a join token, and renews certificates. The identity in a certificate is
 //! decided here.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use trireme_client::token::{Token, TokenRole};
 use trireme_logic::validation::names;
-use trireme_proto::v1::{CreateUserCertificateRequest, JoinRequest, JoinResponse};
-use trireme_store::{Member, MemberNode};
+use trireme_proto::{
+    release,
+    v1::{CreateUserCertificateRequest, JoinRequest, JoinResponse},
+};
+use trireme_store::{Member, MemberNode, kv::Consistency};
 
 use super::{ApiError, ClusterService};
 use crate::{
@@ -16,6 +19,7 @@ use crate::{
         CertificateAuthority, GROUP_ADMINS, IssuedCertificate, PkiError, Profile, Subject, certificate_expiry,
         details_of_pem, installation_id,
     },
+    settings::{ClusterSettings, SETTINGS_DIFFER},
 };
 
 impl From<PkiError> for ApiError {
@@ -31,7 +35,7 @@ impl From<PkiError> for ApiError {
 
 impl ClusterService {
     /// Accepts a server or node that presents a valid token.
-    pub(crate) async fn admit(&self, request: JoinRequest) -> Result<JoinResponse, ApiError> {
+    pub(crate) async fn accept_join(&self, request: JoinRequest) -> Result<JoinResponse, ApiError> {
         let token: Token = request
             .token
             .parse()
@@ -46,14 +50,16 @@ impl ClusterService {
             )));
         }
         match token.role {
-            TokenRole::Node => self.admit_node(&request).await,
-            TokenRole::Server => self.admit_server(request).await,
+            TokenRole::Node => self.join_node(&request).await,
+            TokenRole::Server => self.join_server(request).await,
         }
     }
 
     /// Issues a certificate for a node name that no other agent installation has registered. Two new agents can both
     /// receive one; the name then belongs to the first that registers.
-    async fn admit_node(&self, request: &JoinRequest) -> Result<JoinResponse, ApiError> {
+    async fn join_node(&self, request: &JoinRequest) -> Result<JoinResponse, ApiError> {
+        let served = release::own().serves_agent(&release::or_first(request.release.as_ref()));
+        served.map_err(|why| ApiError::conflict_other(format!("this agent {why}")))?;
         let installation = installation_id(&request.installation);
         self.registry
             .require_free_node_name(&request.name, installation.as_deref())
@@ -67,7 +73,9 @@ impl ClusterService {
         })
     }
 
-    async fn admit_server(&self, request: JoinRequest) -> Result<JoinResponse, ApiError> {
+    async fn join_server(&self, request: JoinRequest) -> Result<JoinResponse, ApiError> {
+        let supported = release::or_first(request.release.as_ref()).supports(self.control.cluster_version());
+        supported.map_err(|error| ApiError::conflict_other(error.to_string()))?;
         let node = MemberNode {
             name: request.name,
             api_address: request.api_address,
@@ -76,6 +84,7 @@ impl ClusterService {
         for (what, address) in [("API", &node.api_address), ("peer", &node.peer_address)] {
             check_address(what, address)?;
         }
+        self.require_same_settings(&request.settings).await?;
         if !request.replaces.is_empty() {
             self.remove_dead(&request.replaces).await?;
         }
@@ -97,6 +106,24 @@ impl ClusterService {
             server_id: id,
             ..self.welcome()
         })
+    }
+
+    /// Refuses a server whose flags contradict the cluster's settings. A server without such flags takes the cluster's.
+    async fn require_same_settings(&self, flags: &BTreeMap<String, String>) -> Result<(), ApiError> {
+        if flags.is_empty() {
+            return Ok(());
+        }
+        let (own, errors) = ClusterSettings::read(flags);
+        let (stored, _) = self.registry.cluster_settings(Consistency::Linearizable).await?;
+        let mut problems = own.differences(&stored.unwrap_or_default());
+        problems.extend(errors.first().map(ToString::to_string));
+        if problems.is_empty() {
+            return Ok(());
+        }
+        Err(ApiError::conflict_other(format!(
+            "{SETTINGS_DIFFER}: {}; leave them out, or change the cluster's with `trireme cluster settings`",
+            problems.join(", ")
+        )))
     }
 
     /// Removes the server that the new one replaces. If it is no longer a member, an earlier attempt removed it.

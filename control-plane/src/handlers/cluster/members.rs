@@ -5,17 +5,19 @@ use std::collections::BTreeMap;
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use trireme_client::NoQuorum;
 use trireme_logic::controllers::node_lifecycle::paused_evictions;
+use trireme_proto::release;
 use trireme_proto::v1::{self, ServerStatusRequest, ServerStatusResponse, StatusResponse};
 use trireme_store::{
     Member, Role, StoreStatus,
     flow_control::{LevelUsage, PriorityLevel},
+    kv::Consistency,
 };
 
 use super::{
     ClusterService, alarms,
     health::{Health, StatusResult, count_voters, furthest, is_suspect, judge},
 };
-use crate::{VERSION, limits};
+use crate::{backups::Records, limits};
 
 /// Returns this server's status, as other servers receive it.
 #[must_use]
@@ -28,11 +30,12 @@ pub(crate) fn local_status(status: StoreStatus, name: &str) -> ServerStatusRespo
         applied_revision: status.applied_revision,
         applied_index: status.state_hash_index,
         state_hash: status.state_hash,
-        version: VERSION.to_owned(),
+        version: release::own().version.clone(),
+        release: Some(release::own().clone()),
         term: status.term,
         quarantine: String::new(),
         idle_ms: u64::try_from(status.idle.as_millis()).unwrap_or(u64::MAX),
-        lanes: status.flow_control.by_level().map(level_to_wire).to_vec(),
+        priority_levels: status.flow_control.by_level().map(level_to_wire).to_vec(),
         certificates: Vec::new(),
         world_revision: 0,
         authority_step: 0,
@@ -40,9 +43,9 @@ pub(crate) fn local_status(status: StoreStatus, name: &str) -> ServerStatusRespo
     }
 }
 
-fn level_to_wire((level, used): (PriorityLevel, LevelUsage)) -> v1::LaneUse {
-    v1::LaneUse {
-        lane: level.name().to_owned(),
+fn level_to_wire((level, used): (PriorityLevel, LevelUsage)) -> v1::PriorityLevelUse {
+    v1::PriorityLevelUse {
+        name: level.name().to_owned(),
         seats_in_use: used.seats_in_use,
         seats: used.seats,
         waiting: used.waiting,
@@ -80,6 +83,7 @@ impl ClusterService {
         let (voters, voters_answering) = count_voters(&members, &answers);
         // The status must also be readable if the store is not.
         let unfetched_recovery_key = self.recovery.unfetched().await.ok().flatten().unwrap_or_default();
+        let backups = self.backups.read(&members, Consistency::Serializable).await.ok();
         let mut status = StatusResponse {
             cluster_id: self.cluster_id.clone(),
             members: Vec::with_capacity(members.len()),
@@ -89,7 +93,10 @@ impl ClusterService {
             voters,
             voters_answering,
             unfetched_recovery_key,
+            backups: backups.as_ref().map(Records::status),
+            cluster_version: self.control.cluster_version(),
         };
+        status.alarms.extend(backups.iter().flat_map(Records::alarms));
         let lost = NoQuorum::of(&status);
         if lost.is_some() {
             // The former leader does not know yet that it has no followers.
@@ -175,6 +182,7 @@ fn describe(member: &Member, answer: Option<&StatusResult>, health: &Health) -> 
     if let Some(Ok(answer)) = answer {
         described.process_id = answer.process_id;
         described.version.clone_from(&answer.version);
+        described.release.clone_from(&answer.release);
         // A damaged server's report about its state is not reliable.
         if !matches!(health, Health::Quarantined { .. }) {
             described.role.clone_from(&answer.role);
@@ -184,7 +192,7 @@ fn describe(member: &Member, answer: Option<&StatusResult>, health: &Health) -> 
             described.applied_revision = answer.applied_revision;
             described.applied_index = answer.applied_index;
             described.state_hash.clone_from(&answer.state_hash);
-            described.lanes.clone_from(&answer.lanes);
+            described.priority_levels.clone_from(&answer.priority_levels);
         }
     }
     described

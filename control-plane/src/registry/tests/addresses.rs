@@ -1,4 +1,4 @@
-//! Tests cluster IPs: their owners and their ranges.
+//! Tests cluster IPs and pod ranges: their owners and their ranges.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use trireme_logic::{
     network::{claims::Claim, shared_claims::Holder},
 };
 use trireme_proto::api::{
-    core::v1::{Service, ServicePort, ServiceSpec},
+    core::v1::{Node, NodeSpec, Service, ServicePort, ServiceSpec},
     networking::v1::{IpAddress, IpAddressSpec, ParentReference, ServiceCidr, ServiceCidrSpec},
 };
 
@@ -136,4 +136,57 @@ async fn addresses_come_from_the_ranges_of_service_cidrs() {
         address_of(&automatic).starts_with("10.80.0."),
         "the only range that there is"
     );
+}
+
+async fn range_of_new_node(harness: &Harness, name: &str, wish: &[&str]) -> String {
+    let node = Node {
+        metadata: mk_meta(name),
+        spec: Some(NodeSpec {
+            pod_cidrs: wish.iter().map(|range| (*range).to_owned()).collect(),
+            ..NodeSpec::default()
+        }),
+        status: None,
+    };
+    let created = harness.create(node).await.expect("created");
+    typed::<Node>(&created).spec.expect("present").pod_cidr
+}
+
+#[tokio::test]
+async fn more_nodes_than_attempts_join_at_once_and_get_ranges_without_gaps() {
+    let harness = Harness::new().await;
+    listing::find_by_world(&harness);
+    let count = 2 * crate::limits::WRITE_ATTEMPTS_MAX;
+    let names: Vec<String> = (0..count).map(|number| format!("n{number}")).collect();
+    let joins = names.iter().map(|name| range_of_new_node(&harness, name, &[]));
+    let ranges: std::collections::BTreeSet<String> = futures::future::join_all(joins).await.into_iter().collect();
+    let expected = (0..count).map(|number| format!("10.128.{number}.0/24"));
+    assert_eq!(ranges, expected.collect());
+}
+
+#[tokio::test]
+async fn a_node_gets_a_range_after_a_wide_one_and_a_gap_after_the_last_one() {
+    let harness = Harness::new().await;
+    listing::find_by_world(&harness);
+    range_of_new_node(&harness, "wide", &["10.128.4.0/22"]).await;
+    assert_eq!(range_of_new_node(&harness, "next", &[]).await, "10.128.8.0/24");
+    range_of_new_node(&harness, "last", &["10.191.255.0/24"]).await;
+    assert_eq!(range_of_new_node(&harness, "gap", &[]).await, "10.128.0.0/24");
+}
+
+#[tokio::test]
+async fn a_full_range_is_reported_after_the_last_guess() {
+    let harness = Harness::new().await;
+    let range = ServiceCidr {
+        metadata: mk_meta("tiny"),
+        spec: Some(ServiceCidrSpec {
+            cidrs: vec!["10.80.0.0/29".to_owned()],
+        }),
+        ..ServiceCidr::default()
+    };
+    harness.create(range).await.expect("created");
+    for number in 0..6 {
+        let service = mk_service(&format!("s{number}"), "");
+        harness.create(service).await.expect("created");
+    }
+    assert_eq!(reason(harness.create(mk_service("more", "")).await), Reason::Invalid);
 }

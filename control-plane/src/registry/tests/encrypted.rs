@@ -106,7 +106,7 @@ fn an_encrypted_secret_fits_into_the_store() {
         encode(&mut large)
     };
     let beside = encoded(1_000_000).expect("small enough").len() - 1_000_000;
-    let most = limits::OBJECT_MAX_BYTES - OVERHEAD_BYTES;
+    let most = limits::OBJECT_MAX_BYTES - limits::DELETION_RESERVE_BYTES - OVERHEAD_BYTES;
     assert_eq!(encoded(most - beside).expect("at the limit").len(), most);
     assert_eq!(reason(encoded(most - beside + 1)), Reason::RequestEntityTooLarge);
 }

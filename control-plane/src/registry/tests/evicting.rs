@@ -103,6 +103,7 @@ async fn is_ending(harness: &Harness, name: &str) -> bool {
     pod.metadata.expect("present").deletion_timestamp.is_some()
 }
 
+/// Conformance: DisruptionController should block an eviction until the PDB is updated to allow it.
 #[tokio::test]
 async fn an_eviction_is_charged_before_the_pod_ends() {
     let harness = Harness::new().await;
@@ -147,6 +148,17 @@ async fn an_eviction_is_charged_before_the_pod_ends() {
     assert!(!is_ending(&harness, "b").await);
     // A pod that is ending already costs nothing more.
     evict_now(&harness, "a").await.expect("it is on its way");
+
+    let stored = harness.get("policy", "poddisruptionbudgets", &in_default("web")).await;
+    let mut wider: PodDisruptionBudget = typed(&stored.expect("there"));
+    wider.status.get_or_insert_default().disruptions_allowed = 1;
+    let wider = Decoded::internal(Box::new(wider));
+    harness
+        .registry
+        .update_status(&system(), wider, false)
+        .await
+        .expect("counted anew");
+    evict_now(&harness, "b").await.expect("there is room again");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

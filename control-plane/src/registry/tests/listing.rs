@@ -122,6 +122,8 @@ async fn a_page_that_ends_exactly_is_the_last() {
     );
 }
 
+/// Conformance: Servers with support for API chunking should support continue listing from the last key if the original
+/// version has been compacted away, though the list is inconsistent.
 #[tokio::test]
 async fn a_page_that_is_too_old_is_gone() {
     let harness = Harness::new().await;
@@ -150,6 +152,13 @@ async fn a_page_that_is_too_old_is_gone() {
             .contains("start a new list without the continue parameter"),
         "{error}"
     );
+    let request = ListRequest {
+        continue_token: error.to_status().metadata.expect("a token").r#continue,
+        ..everything()
+    };
+    let rest = list(&harness, request).await.expect("listed");
+    assert_eq!(rest.items.len(), 2, "the new pod sorts before the first page");
+    assert!(rest.revision > first.revision);
 }
 
 async fn create_pods_after(harness: &Harness) {
@@ -282,7 +291,7 @@ async fn a_read_does_not_wait_for_ever_for_a_revision() {
 }
 
 /// A world that follows the harness's store, as a server's does.
-fn find_by_world(harness: &Harness) -> Arc<WorldCache> {
+pub(super) fn find_by_world(harness: &Harness) -> Arc<WorldCache> {
     let world = WorldCache::new();
     harness.registry.find_by(world.clone());
     tokio::spawn(world.clone().follow(harness.kv.clone()));

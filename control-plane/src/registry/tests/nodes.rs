@@ -129,6 +129,36 @@ async fn a_node_does_not_take_back_the_conditions_of_others() {
     );
 }
 
+/// The failure policy of a Job tells an eviction from the pod's own failure by this condition.
+#[tokio::test]
+async fn a_node_tells_that_it_has_disrupted_or_restarts_a_pod() {
+    let harness = Harness::new().await;
+    for (pod, kind, reason, is_stored) in [
+        ("a", "DisruptionTarget", "TerminationByKubelet", true),
+        ("b", "DisruptionTarget", "PreemptionByScheduler", false),
+        ("c", "AllContainersRestarting", "", true),
+    ] {
+        let uid = bound_pod(&harness, pod, "n1").await;
+        let condition = PodCondition {
+            r#type: kind.to_owned(),
+            status: "True".to_owned(),
+            reason: reason.to_owned(),
+            ..PodCondition::default()
+        };
+        let reported = PodStatus {
+            conditions: vec![condition.clone()],
+            ..status("Failed")
+        };
+        let (permit, key) = (node_permit("n1"), in_default(pod));
+        let outcome = harness
+            .registry
+            .update_pod_status(&permit, &key, &uid, &reported, false);
+        assert_eq!(outcome.await.expect("an outcome"), ReportOutcome::Stored);
+        let stored = harness.get_pod(pod).await.expect("there").status.expect("present");
+        assert_eq!(stored.conditions.contains(&condition), is_stored, "{kind} {reason}");
+    }
+}
+
 #[tokio::test]
 async fn no_news_is_not_written() {
     let harness = Harness::new().await;
@@ -586,4 +616,22 @@ async fn a_node_shows_its_static_pods_and_no_others() {
             .await;
         assert_eq!(outcome.err().map(|error| error.reason()), expected, "{name}");
     }
+}
+
+#[tokio::test]
+async fn a_pod_ends_though_its_last_status_is_too_large() {
+    let harness = Harness::new().await;
+    let uid = bound_pod(&harness, "web", "n1").await;
+    let (key, registry) = (in_default("web"), &harness.registry);
+    let options = DeleteOptions::default();
+    let deleted = registry.delete(&system(), ops_of("", "pods"), &key, &options).await;
+    assert!(!deleted.expect("deleted").gone);
+    let last = PodStatus {
+        message: "x".repeat(crate::limits::OBJECT_MAX_BYTES),
+        ..status("Failed")
+    };
+    let permit = node_permit("n1");
+    let reported = registry.update_pod_status(&permit, &key, &uid, &last, true).await;
+    assert_eq!(reported.expect("stored in short"), ReportOutcome::Stored);
+    assert_eq!(reason(harness.get_pod("web").await), Reason::NotFound);
 }

@@ -2,7 +2,7 @@
 
 use std::{net::Ipv4Addr, sync::atomic::Ordering};
 
-use trireme_store::{Retention, Timings};
+use trireme_store::Timings;
 
 use super::*;
 use crate::{
@@ -24,12 +24,14 @@ fn config(directory: &Path, host: &str, alt_names: &[&str]) -> ServerConfig {
         advertise_host: host.to_owned(),
         subject_alt_names: alt_names.iter().map(|name| (*name).to_owned()).collect(),
         timings: Timings::default(),
-        retention: Retention::default(),
-        default_toleration_seconds: crate::limits::DEFAULT_TOLERATION_SECONDS,
+        settings: Default::default(),
+        recent_log: Default::default(),
         leader: Default::default(),
         network: Default::default(),
         audit_policy: Default::default(),
         authentication: Default::default(),
+        explain_connection: None,
+        switcher: Default::default(),
         #[cfg(feature = "faults")]
         faults: Default::default(),
     }

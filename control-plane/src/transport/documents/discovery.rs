@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     aggregation::AggregatedServers,
-    auth::Identity,
+    auth::{Identity, PermissionEnd},
     status::ApiError,
     transport::rest::{api_server_for, pass_to_api_server},
 };
@@ -175,7 +175,6 @@ impl Latest {
     }
 }
 
-/// Creates the routes.
 pub(super) fn router(servers: Arc<AggregatedServers>) -> Router {
     Router::new()
         .route("/", get(root))
@@ -236,7 +235,7 @@ async fn version(
         return resource_list(&latest, &request, &group, &name);
     };
     let (parts, body) = request.into_parts();
-    let answer = pass_to_api_server(&latest.servers, &api, &parts, body).await;
+    let answer = pass_to_api_server(&latest.servers, &api, &parts, body, PermissionEnd::never()).await;
     answer.unwrap_or_else(|error| refusal(&error))
 }
 

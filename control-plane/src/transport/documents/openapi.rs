@@ -166,7 +166,6 @@ impl<T: Send + Sync + 'static> DocumentCache<T> {
     }
 }
 
-/// Creates the routes.
 pub(super) fn router() -> Router {
     let version_2 = get(version_2).with_state(DocumentCache::new());
     let v3 = DocumentCache::new();

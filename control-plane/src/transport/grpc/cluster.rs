@@ -1,6 +1,6 @@
 //! gRPC service `Cluster`: members, join tokens, certificates, alarms and backups.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream, stream::BoxStream};
 use tonic::{Request, Response, Status};
@@ -26,9 +26,9 @@ use crate::{
 impl ClusterService {
     /// Wraps the service for the router.
     #[must_use]
-    pub(crate) fn into_server(self) -> ClusterServer<Self> {
+    pub(crate) fn into_server(self: Arc<Self>) -> ClusterServer<Self> {
         const MESSAGE_MAX_BYTES: usize = 128 << 10;
-        ClusterServer::new(self).max_decoding_message_size(MESSAGE_MAX_BYTES)
+        ClusterServer::from_arc(self).max_decoding_message_size(MESSAGE_MAX_BYTES)
     }
 }
 
@@ -63,7 +63,7 @@ impl Cluster for ClusterService {
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         caller_of(&request)?;
-        Ok(Response::new(self.admit(request.into_inner()).await?))
+        Ok(Response::new(self.accept_join(request.into_inner()).await?))
     }
 
     async fn renew_certificate(

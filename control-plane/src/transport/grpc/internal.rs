@@ -16,7 +16,7 @@ use trireme_store::Store;
 use super::splice::splice;
 use crate::{
     audit::AuditLog,
-    auth::caller_of,
+    auth::{PermissionEnd, caller_of},
     handlers::{
         HeldCertificates,
         cluster::{audit, local_status},
@@ -121,7 +121,8 @@ impl ServerInternal for ServerInternalService {
         };
         let not_here = ApiError::not_found_other(format!("node {:?} is not connected here", wanted.node));
         let node = self.tunnel.open_local_stream(wanted).await?.ok_or(not_here)?;
-        Ok(splice(frames, node))
+        // The server of the user ends the stream.
+        Ok(splice(frames, node, PermissionEnd::never()))
     }
 
     async fn server_status(

@@ -13,7 +13,8 @@ use tonic::{Request, Response, Status, Streaming};
 use trireme_logic::{
     facts::pods,
     kind::{Kind, metadata_of},
-    node_registration::{belongs_to, withhold_taken_ranges},
+    network::settings::NetworkSettings,
+    node_registration::{belongs_to, foreign_range, withhold_taken_ranges},
     object::{Object, ObjectKey},
     world::World,
 };
@@ -23,6 +24,7 @@ use trireme_proto::{
         core::v1::{Node, PodStatus},
         storage::v1::CsiNode,
     },
+    release,
     v1::{
         AssignedKind, AssignedObject, AssignmentsMessage, AssignmentsRequest, CreatePodTokenRequest,
         CreatePodTokenResponse, Heartbeat, Hello, NetworkMessage, NetworkRequest, PodStatusReport, ReportStatusRequest,
@@ -45,12 +47,12 @@ use crate::{
         heartbeats::Heartbeats,
         leader_contact::LeaderContact,
         network_feed::{self, NetworkFeed},
-        sessions::NodeSessions,
+        sessions::{LogFrame, NodeSessions},
         usage::UsageReports,
     },
-    peers::{ServerList, latest_revision},
+    peers::ServerList,
     pki::Authorities,
-    registry::{ReadFrom, Registry, ReportOutcome, name_taken, world_cache::WorldCache},
+    registry::{ReadFrom, Registry, ReportOutcome, latest_revision, name_taken, world_cache::WorldCache},
     status::{ApiError, Reason},
 };
 
@@ -105,11 +107,15 @@ impl NodeAgent for NodeAgentService {
         let Some(hello) = first_hello(&mut incoming).await? else {
             return Err(ApiError::bad_request("the first message of a session must be `hello`").into());
         };
+        let program = hello.program.clone().unwrap_or_default();
+        let served = release::own().serves_agent(&release::or_first(program.release.as_ref()));
+        served.map_err(|why| ApiError::forbidden(format!("this agent {why}")))?;
         let uid = self.register(&permit, &hello).await?;
 
         let (commands, outgoing) = mpsc::channel(SESSION_COMMANDS_IN_FLIGHT);
         let node = permit.require_node()?.to_owned();
         let session = self.sessions.open(&node, commands.clone(), certificate);
+        self.sessions.set_program(&node, program);
         self.heartbeats.record(
             &node,
             Heartbeat {
@@ -211,25 +217,12 @@ impl NodeAgent for NodeAgentService {
         let permit = node_permit(&request)?;
         self.require_own_name(&permit)?;
         let mut frames = request.into_inner();
-        let mut receiver = None;
-        while let Some(frame) = frames.message().await? {
-            if receiver.is_none() {
-                receiver = self
-                    .sessions
-                    .take_log_request(permit.require_node()?, &frame.request_id);
-            }
-            let Some(sender) = &receiver else {
-                return Err(ApiError::not_found_other("nobody waits for this log any more").into());
-            };
-            let piece = if frame.error.is_empty() {
-                Ok(frame.data)
-            } else {
-                Err(frame.error)
-            };
-            if sender.send(piece).await.is_err() {
-                // The user closed the connection. Ending the call tells the agent to stop reading.
-                break;
-            }
+        if let Some(first) = frames.message().await? {
+            let user = self
+                .sessions
+                .take_log_request(permit.require_node()?, &first.request_id);
+            let user = user.ok_or_else(|| ApiError::not_found_other("no client waits for this log any more"))?;
+            forward_log(futures::stream::iter([Ok(first)]).chain(frames), &user).await?;
         }
         Ok(Response::new(SendLogsResponse {}))
     }
@@ -310,6 +303,16 @@ impl NodeAgentService {
                 return Err(ApiError::forbidden(format!(
                     "there is no node \"{name}\", and its agent was told not to create it; create it, or start the agent \
                      without --register-node=false"
+                )));
+            }
+            let (is_new, ranges) = self
+                .world
+                .read(|world| (is_missing(world, name), NetworkSettings::of(world).pod_cidrs));
+            if let Some(range) = foreign_range(&node, &ranges).filter(|_| is_new) {
+                let ranges: Vec<String> = ranges.iter().map(ToString::to_string).collect();
+                return Err(ApiError::forbidden(format!(
+                    "the pod range {range} is not within the cluster's ({}); pass another --pod-cidr, or none",
+                    ranges.join(", ")
                 )));
             }
             let must_wait = self.world.read(|world| {
@@ -404,6 +407,7 @@ impl NodeAgentService {
                         self.usage.record(node, report, Instant::now());
                     }
                     Ok(Some(SessionRequest { message: Some(session_request::Message::Hello(hello)) })) => {
+                        self.sessions.set_program(node, hello.program.clone().unwrap_or_default());
                         if let Err(error) = self.register(permit, &hello).await {
                             // The agent registers again with its next session.
                             tracing::warn!(node, %error, "cannot update the node");
@@ -623,5 +627,40 @@ impl NodeAgentService {
         pod.metadata_mut().managed_fields = Vec::new();
         let is_the_same = pod.metadata().uid == excerpt.metadata().uid;
         Ok(is_the_same.then(|| pod.to_protobuf()))
+    }
+}
+
+/// Passes a log on until it ends or its user has gone, also while it is quiet. Ending the call tells the agent to stop reading.
+async fn forward_log(
+    mut frames: impl Stream<Item = Result<SendLogsRequest, Status>> + Unpin,
+    user: &mpsc::Sender<LogFrame>,
+) -> Result<(), Status> {
+    loop {
+        let frame = tokio::select! {
+            frame = frames.next() => frame.transpose()?,
+            () = user.closed() => None,
+        };
+        let Some(frame) = frame else { return Ok(()) };
+        let piece = if frame.error.is_empty() {
+            Ok(frame.data)
+        } else {
+            Err(frame.error)
+        };
+        if user.send(piece).await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quiet_log_ends_when_its_user_has_gone() {
+        let (user, _) = mpsc::channel(1);
+        let forwarded = forward_log(futures::stream::pending(), &user);
+        let ended = tokio::time::timeout(NODE_HEARTBEAT_PERIOD, forwarded).await;
+        assert!(matches!(ended, Ok(Ok(()))));
     }
 }

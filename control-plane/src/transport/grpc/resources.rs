@@ -1,5 +1,6 @@
 //! gRPC service `Resources`: access to objects of every kind.
 
+mod history;
 mod item;
 mod streams;
 mod watch_wire;
@@ -20,8 +21,9 @@ use trireme_logic::{
 };
 use trireme_proto::v1::{
     self, CreateRequest, DeleteRequest, DeleteResponse, DiscoverRequest, DiscoverResponse, ExplainRequest,
-    ExplainResponse, FieldValidation, GetRequest, Item, ListRequest, ListResponse, LogsChunk, LogsRequest,
-    PatchRequest, ResourceRef, StreamFrame, UpdateRequest, WatchEvent, WatchRequest, resources_server::Resources,
+    ExplainResponse, FieldValidation, GetRequest, HistoryRequest, HistoryResponse, Item, ListRequest, ListResponse,
+    LogsChunk, LogsRequest, PatchRequest, ResourceRef, StreamFrame, UpdateRequest, WatchEvent, WatchRequest,
+    resources_server::Resources,
 };
 
 use trireme_store::flow_control::attach_reservation;
@@ -153,6 +155,10 @@ impl ResourcesService {
             let outcome = Outcome::Object(object.ok_or_else(|| ApiError::internal("a get found nothing"))?);
             return answer.outcome(&outcome, Vec::new());
         }
+        if permit.request().subresource() == Subresource::Log {
+            // The permission for a log does not include the pod, whose variables can be secret.
+            return Err(ApiError::method_not_allowed("pods/log is no object; call Logs"));
+        }
         let from = ReadFrom::parse(&request.resource_version)?;
         answer.outcome(&verbs::get(&self.registry, permit, from).await?, Vec::new())
     }
@@ -223,11 +229,16 @@ impl ResourcesService {
         );
         if permit.request().subresource() == Subresource::Token {
             let (request, warnings) = handlers::decode_token_request(sent, options.validation)?;
+            let request = handlers::review_token_request(&self.registry, permit, request).await?;
             let token = self.tokens.create_for(permit, request).await?;
             return answer.unstored(&token, warnings);
         }
         let written = verbs::create(&self.registry, permit, sent, options).await?;
-        answer.outcome(&written.outcome, written.warnings)
+        match (permit.request().subresource(), &written.outcome) {
+            // The permission for these does not include the pod.
+            (Subresource::Binding | Subresource::Eviction, Outcome::Object(pod)) => Ok(item::without_object(pod)),
+            _ => answer.outcome(&written.outcome, written.warnings),
+        }
     }
 
     async fn update_item(&self, permit: &RequestPermit, request: UpdateRequest) -> Result<Item, ApiError> {
@@ -236,7 +247,7 @@ impl ResourcesService {
             sent(request.object, &answer),
             options(request.dry_run, request.field_validation)?,
         );
-        let written = verbs::update(&self.registry, permit, sent, options).await?;
+        let (written, _) = verbs::update(&self.registry, permit, sent, options).await?;
         answer.outcome(&written.outcome, written.warnings)
     }
 
@@ -348,6 +359,13 @@ impl Resources for ResourcesService {
     /// Is never called, because [`ResourcesRoute`] serves watches.
     async fn watch(&self, _request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         Err(Status::unimplemented("a watch came to where none is answered"))
+    }
+
+    async fn history(&self, request: Request<HistoryRequest>) -> Result<Response<HistoryResponse>, Status> {
+        let resource = request.get_ref().resource.as_ref();
+        // The permission to get an object does not include its earlier versions.
+        let permit = self.permit(&request, Verb::Watch, resource, "").await?;
+        Ok(history::read(&self.registry, &permit, request.get_ref()).await?)
     }
 
     async fn create(&self, request: Request<CreateRequest>) -> Result<Response<Item>, Status> {

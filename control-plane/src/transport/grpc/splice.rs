@@ -4,14 +4,15 @@ use futures::{StreamExt, stream::BoxStream};
 use tonic::{Response, Status, Streaming};
 use trireme_proto::v1::StreamFrame;
 
-use crate::nodes::NodeStream;
+use crate::{auth::PermissionEnd, nodes::NodeStream};
 
-/// Passes the caller's frames on to the node, and returns those of the node. Either side ends both.
+/// Passes the caller's frames on to the node, and returns those of the node. Either side ends both, and so does `end`.
 pub(super) fn splice(
     mut caller: Streaming<StreamFrame>,
     node: NodeStream,
+    end: PermissionEnd,
 ) -> Response<BoxStream<'static, Result<StreamFrame, Status>>> {
-    let NodeStream { sender, frames } = node;
+    let NodeStream { sender, frames } = node.until(end.clone());
     tokio::spawn(async move {
         let pass_on = async {
             while let Ok(Some(frame)) = caller.message().await {
@@ -22,6 +23,8 @@ pub(super) fn splice(
         };
         tokio::select! {
             () = pass_on => {}
+            // A caller that does not read could go on sending.
+            _ = end.reached() => {}
             () = sender.closed() => {}
         }
     });

@@ -157,7 +157,7 @@ pub(super) fn status_bytes(status: &Status, format: Format) -> Result<Vec<u8>, A
 }
 
 /// Builds the response for an error.
-pub(super) fn failure(parts: &Parts, error: &ApiError) -> Response {
+pub(in crate::transport) fn failure(parts: &Parts, error: &ApiError) -> Response {
     if error.reason() == Reason::InternalError {
         tracing::error!(error = ?error, path = parts.uri.path(), "internal error in a request");
     }
@@ -181,7 +181,7 @@ pub(super) fn failure(parts: &Parts, error: &ApiError) -> Response {
     response
 }
 
-fn accepts_gzip(headers: &HeaderMap) -> bool {
+pub(in crate::transport) fn accepts_gzip(headers: &HeaderMap) -> bool {
     let accepted = text(headers, header::ACCEPT_ENCODING);
     accepted.split(',').any(|clause| {
         let (coding, weight) = clause.split_once(';').unwrap_or((clause, ""));

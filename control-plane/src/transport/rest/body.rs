@@ -22,7 +22,7 @@ pub(super) struct Document {
 ///
 /// # Errors
 /// `RequestEntityTooLarge`; `RequestTimeout` and `TooManyRequests` from the listener, which limits time and size.
-pub(super) async fn read(body: &mut Body) -> Result<Bytes, ApiError> {
+pub(in crate::transport) async fn read(body: &mut Body) -> Result<Bytes, ApiError> {
     let limited = Limited::new(body, limits::REQUEST_MAX_BYTES);
     match limited.collect().await {
         Ok(collected) => Ok(collected.to_bytes()),

@@ -38,7 +38,6 @@ pub(super) struct TypeMeta {
     /// `group/version`.
     #[prost(string, tag = "1")]
     pub(super) api_version: String,
-    /// Kind.
     #[prost(string, tag = "2")]
     pub(super) kind: String,
 }

@@ -35,16 +35,19 @@ use trireme_logic::kinds::{self, Catalogue};
 use trireme_proto::v1::ResourceRef;
 
 use self::{
-    answer::{ResponseOptions, failure},
+    answer::ResponseOptions,
     form::{Form, Include, Shown},
     negotiate::{Accepted, AnswerOf, Format},
     path::Place,
-    query::{ListOptions, Query, WatchOptions},
+    query::{ListOptions, WatchOptions},
 };
 pub(super) use self::{
+    answer::{accepts_gzip, failure},
+    body::read as read_body,
     health::{Probe, failing_probe, probe},
     path::ProxiedPath,
     proxy::{api_server_for, pass_to_api_server},
+    query::Query,
 };
 use crate::{
     aggregation::AggregatedServers,
@@ -210,7 +213,7 @@ impl RestService {
             &asked.query,
         );
         match streams::websocket_offer(&asked.parts.headers) {
-            Some(offer) => streams::send_log(asked, &offer, pieces.await?),
+            Some(offer) => streams::send_log(asked, &offer, pieces.await?, asked.permit.end(self.environment().now())),
             None => Ok(logs::log_answer(pieces.await?)),
         }
     }

@@ -140,6 +140,15 @@ impl Accepted {
         })
     }
 
+    /// Chooses the encoding of an object that has no other shape, such as a review.
+    ///
+    /// # Errors
+    /// `NotAcceptable`.
+    pub(super) fn negotiate_whole(accept: &str) -> Result<Format, ApiError> {
+        let accepted = Self::negotiate_among(accept, AnswerOf::One, |accepted| accepted.shape == Shape::Object)?;
+        Ok(accepted.format)
+    }
+
     fn negotiate_among(accept: &str, answer: AnswerOf, is_made: impl Fn(&Self) -> bool) -> Result<Self, ApiError> {
         if accept.trim().is_empty() {
             return Ok(Self::JSON);

@@ -23,14 +23,14 @@ const DRY_RUN_ALL: &str = "All";
 
 /// Decoded parameters.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Query(BTreeMap<String, Vec<String>>);
+pub(in crate::transport) struct Query(BTreeMap<String, Vec<String>>);
 
 impl Query {
     /// Parses a query.
     ///
     /// # Errors
     /// `BadRequest` for invalid text or too many parameters.
-    pub(super) fn parse(text: &str) -> Result<Self, ApiError> {
+    pub(in crate::transport) fn parse(text: &str) -> Result<Self, ApiError> {
         let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (index, pair) in text.split('&').filter(|pair| !pair.is_empty()).enumerate() {
             if index >= limits::QUERY_PARAMETERS_MAX {
@@ -44,22 +44,22 @@ impl Query {
     }
 
     /// Returns the first value; empty if there is none.
-    pub(super) fn get(&self, name: &str) -> &str {
+    pub(in crate::transport) fn get(&self, name: &str) -> &str {
         self.find(name).unwrap_or_default()
     }
 
     /// Returns the first value, if the parameter is present.
-    pub(super) fn find(&self, name: &str) -> Option<&str> {
+    pub(in crate::transport) fn find(&self, name: &str) -> Option<&str> {
         self.0.get(name).and_then(|values| values.first()).map(String::as_str)
     }
 
     /// Returns all values.
-    pub(super) fn all(&self, name: &str) -> &[String] {
+    pub(in crate::transport) fn all(&self, name: &str) -> &[String] {
         self.0.get(name).map_or(&[], Vec::as_slice)
     }
 
     /// As in Kubernetes, all values except `0` and `false` are true.
-    pub(super) fn boolean(&self, name: &str) -> Option<bool> {
+    pub(in crate::transport) fn boolean(&self, name: &str) -> Option<bool> {
         let value = self.find(name)?;
         Some(value != "0" && !value.eq_ignore_ascii_case("false"))
     }

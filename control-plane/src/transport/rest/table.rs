@@ -17,13 +17,13 @@ pub(super) const SCALE_COLUMNS: &[ColumnDefinition] = &[
     ColumnDefinition {
         name: "Desired",
         priority: 0,
-        description: "How many pods are wanted.",
+        description: "Desired number of pods.",
         cell_type: CellType::Integer,
     },
     ColumnDefinition {
         name: "Available",
         priority: 0,
-        description: "How many pods there are.",
+        description: "Current number of pods.",
         cell_type: CellType::Integer,
     },
     ColumnDefinition {

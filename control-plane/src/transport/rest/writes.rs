@@ -31,7 +31,7 @@ use crate::{
     admission::Decoded,
     auth::{Identity, RawRequest, RequestPermit, Subresource, Verb},
     handlers::{
-        answer_review, decode_token_request,
+        answer_review, decode_token_request, review_token_request,
         verbs::{self, Outcome, Written},
     },
     registry::{DeleteOptions, Deleted, Propagation},
@@ -40,7 +40,7 @@ use crate::{
 };
 
 /// Kinds whose deletion returns the last state of the object. Others return a `Status`, as in Kubernetes.
-const SHOWN_WHEN_DELETED: [&str; 8] = [
+const SHOWN_WHEN_DELETED: [&str; 16] = [
     "pods",
     "services",
     "serviceaccounts",
@@ -49,6 +49,14 @@ const SHOWN_WHEN_DELETED: [&str; 8] = [
     "persistentvolumeclaims",
     "resourcequotas",
     "storageclasses",
+    "csidrivers",
+    "csinodes",
+    "volumeattachments",
+    "volumeattributesclasses",
+    "deviceclasses",
+    "resourceclaims",
+    "resourceclaimtemplates",
+    "resourceslices",
 ];
 
 impl RestService {
@@ -73,9 +81,10 @@ impl RestService {
         let form = self.form(asked, AnswerOf::One)?;
         let options = WriteOptions::parse(&asked.query, WriteVerb::Update)?;
         let document = self.document(asked, body, &options).await?;
-        let written = verbs::update(&self.registry, &asked.permit, document.sent, plain(&options)).await?;
+        let (written, created) = verbs::update(&self.registry, &asked.permit, document.sent, plain(&options)).await?;
         let warnings = [document.warnings, written.warnings].concat();
-        let mut response = self.shown(asked, &form, StatusCode::OK, &written.outcome)?;
+        let code = if created { StatusCode::CREATED } else { StatusCode::OK };
+        let mut response = self.shown(asked, &form, code, &written.outcome)?;
         warn(&mut response, &warnings);
         Ok(response)
     }
@@ -134,7 +143,7 @@ impl RestService {
         identity.authorizer().reach(self.registry.applied_revision()).await;
         let now = self.registry.environment().now();
         let answer = answer_review(identity, namespace, review, &self.tokens, now).await?;
-        let format = Accepted::of_failure(&text(&parts.headers, header::ACCEPT));
+        let format = Accepted::negotiate_whole(&text(&parts.headers, header::ACCEPT))?;
         let bytes = review_bytes(&*answer, format)?;
         let mut response = ResponseOptions::of(parts, query).whole(StatusCode::CREATED, format, bytes)?;
         warn(&mut response, &warnings);
@@ -146,6 +155,7 @@ impl RestService {
         let options = WriteOptions::parse(&asked.query, WriteVerb::Create)?;
         let document = self.document(asked, body, &options).await?;
         let (request, warnings) = decode_token_request(document.sent, options.validation)?;
+        let request = review_token_request(&self.registry, &asked.permit, request).await?;
         let token = self.tokens.create_for(&asked.permit, request).await?;
         let format = Accepted::of_failure(&text(&asked.parts.headers, header::ACCEPT));
         let bytes = review_bytes(&token, format)?;

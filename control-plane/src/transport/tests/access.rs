@@ -20,7 +20,7 @@ use trireme_logic::{
 };
 
 use super::*;
-use crate::auth::{Role, all_methods, roles_admitted};
+use crate::auth::{Role, all_methods, permitted_roles};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The services that the port of these tests has.
@@ -187,7 +187,7 @@ async fn a_node_calls_its_own_methods_and_only_as_grpc() {
             .into_iter()
             .filter(|path| SERVED.iter().any(|service| path.starts_with(service)))
         {
-            let is_admitted = roles_admitted(&path).contains(&Role::Node);
+            let is_admitted = permitted_roles(&path).contains(&Role::Node);
             for content_type in CONTENT_TYPES {
                 let is_grpc = content_type.is_some_and(|name| name.starts_with("application/grpc"));
                 let expected = match (is_admitted, is_grpc) {
@@ -226,7 +226,8 @@ async fn a_service_without_the_routers_check_serves_nobody() {
             &server.authorities,
             &server.environment,
         );
-        let answer = service.into_server().oneshot(request.expect("a request")).await;
+        let service = Arc::new(service).into_server();
+        let answer = service.oneshot(request.expect("a request")).await;
         let answer = answer.expect("a service never fails");
         assert_eq!(answer.headers()["grpc-status"], "16", "{path}");
     }

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use trireme_logic::{
     controller::{Context, Controller, Write},
     controllers::cluster_role_aggregation::ClusterRoleAggregation,
+    node_registration::INSTALLATION,
     rbac::defaults,
 };
 use trireme_proto::{
@@ -102,13 +103,31 @@ impl Caller {
         sender.send_request(request).await.expect("an answer")
     }
 
-    /// Checks that each line is refused for lack of permission.
+    /// Checks that each line is refused for lack of permission, and that the audit log has a record for each.
     async fn is_refused(&self, server: &TestServer, code: u16, lines: &str) {
+        let mut attempts = refusals_on_record(server).await;
         for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let (answered, body) = self.ask(server, line, &json!({"metadata": {"name": "web"}})).await;
             assert_eq!(answered, code, "{line}: {body}");
+            attempts += 1;
         }
+        assert_eq!(refusals_on_record(server).await, attempts, "{lines}");
     }
+}
+
+/// Returns the number of refused requests in the audit log.
+async fn refusals_on_record(server: &TestServer) -> usize {
+    let (mut cluster, _) = server.admin().cluster().await.expect("connected");
+    let request = ReadAuditRequest {
+        refused: true,
+        ..ReadAuditRequest::default()
+    };
+    let mut stream = cluster.read_audit(request).await.expect("permitted").into_inner();
+    let mut count = 0;
+    while let Some(message) = stream.message().await.expect("no error") {
+        count += message.records.len();
+    }
+    count
 }
 
 /// Returns the default roles and bindings as a running cluster has them, with aggregated rules.
@@ -485,6 +504,56 @@ async fn grpc_has_the_same_limits() {
 }
 
 #[tokio::test]
+async fn a_subresource_does_not_show_its_pod() {
+    let server = cluster().await;
+    let admin = Caller::certified(Profile::admin());
+    let resources = ["pods/log", "pods/eviction", "pods/binding"];
+    let rule = json!({"apiGroups": [""], "resources": resources, "verbs": ["get", "create"]});
+    let role = json!({"metadata": {"name": "eve"}, "rules": [rule]});
+    let binding = json!({
+        "metadata": {"name": "eve"}, "subjects": [{"kind": "User", "name": "eve"}],
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "eve"},
+    });
+    for (resource, object) in [("roles", role), ("rolebindings", binding)] {
+        let line = format!("POST /apis/rbac.authorization.k8s.io/v1/namespaces/shop/{resource}");
+        assert_eq!(admin.ask(&server, &line, &object).await.0, 201);
+    }
+    let eve = server.client(Some(
+        &Profile::user("eve", &[], USER_VALIDITY_DEFAULT).expect("a profile"),
+    ));
+    let (mut resources, _) = eve.resources().await.expect("connected");
+    let part = |subresource: &str| ResourceRef {
+        resource: "pods".to_owned(),
+        namespace: "shop".to_owned(),
+        name: "web".to_owned(),
+        subresource: subresource.to_owned(),
+        ..ResourceRef::default()
+    };
+    let log = v1::GetRequest {
+        resource: Some(part("log")),
+        ..v1::GetRequest::default()
+    };
+    resources.get(log).await.expect_err("a log is no object");
+    for (subresource, object) in [
+        ("eviction", json!({"metadata": {"name": "web"}})),
+        (
+            "binding",
+            json!({"metadata": {"name": "web"}, "target": {"name": "n1"}}),
+        ),
+    ] {
+        let request = v1::CreateRequest {
+            resource: Some(part(subresource)),
+            object: object.to_string().into(),
+            encoding: v1::Encoding::Json as i32,
+            dry_run: true,
+            ..v1::CreateRequest::default()
+        };
+        let item = resources.create(request).await.expect("allowed").into_inner();
+        assert!(item.name == "web" && item.object.is_empty(), "{subresource}: {item:?}");
+    }
+}
+
+#[tokio::test]
 async fn nobody_grants_more_than_they_have() {
     let server = cluster().await;
     let admin = Caller::certified(Profile::admin());
@@ -541,6 +610,8 @@ const PUBLIC_FLAWS: &str = "
     POST /trireme.v1.ServerInternal/ReadServerAudit
     POST /trireme.v1.Cluster/ReadAudit
     POST /trireme.v1.Cluster/Backup
+    POST /trireme.v1.Backups/SetBackupSchedule
+    POST /trireme.v1.Backups/TakeBackup
 ";
 
 #[tokio::test]
@@ -561,18 +632,59 @@ async fn public_flaws_of_kubernetes_are_not_here() {
     }
 }
 
-/// A node reads its pods and what these use, and creates tokens for them only.
-#[tokio::test]
-async fn a_node_reads_what_its_pods_use() {
-    let server = cluster().await;
+/// Creates the pod `own` on the node `n7`. It uses the Secret and the account of `shop`.
+async fn create_pod_on_n7(server: &TestServer) -> Value {
     let admin = Caller::certified(Profile::admin());
     let pod = json!({"metadata": {"name": "own"}, "spec": {
         "nodeName": "n7", "serviceAccountName": "robot", "containers": [{"name": "main", "image": "web:1"}],
         "volumes": [{"name": "key", "secret": {"secretName": "key"}}],
     }});
-    let (code, pod) = admin.ask(&server, "POST /api/v1/namespaces/shop/pods", &pod).await;
+    let (code, pod) = admin.ask(server, "POST /api/v1/namespaces/shop/pods", &pod).await;
     assert_eq!(code, 201, "{pod}");
-    let node = Caller::certified(Profile::node("n7"));
+    pod
+}
+
+/// Creates the node `n7` for an installation. Returns its agent.
+async fn register_n7(server: &TestServer, installation: &str) -> Caller {
+    let admin = Caller::certified(Profile::admin());
+    let node = json!({"metadata": {"name": "n7", "annotations": {INSTALLATION: installation}}});
+    assert_eq!(admin.ask(server, "POST /api/v1/nodes", &node).await.0, 201);
+    Caller::certified(Profile::node("n7").of_installation(Some(installation.to_owned())))
+}
+
+/// A machine is stolen, its node is deleted, and a new machine gets the name.
+#[tokio::test]
+async fn the_certificate_of_a_replaced_node_opens_nothing() {
+    const OF_THE_NODE: &str = "
+        GET /api/v1/namespaces/shop/secrets/key
+        GET /api/v1/namespaces/shop/secrets?fieldSelector=metadata.name=key&watch=1
+        GET /api/v1/namespaces/shop/pods/own
+        GET /api/v1/pods?fieldSelector=spec.nodeName=n7
+        POST /api/v1/namespaces/shop/serviceaccounts/robot/token";
+    let server = cluster().await;
+    create_pod_on_n7(&server).await;
+    let stolen = register_n7(&server, "first").await;
+    let secret = "GET /api/v1/namespaces/shop/secrets/key";
+    assert_eq!(stolen.ask(&server, secret, &json!({})).await.0, 200);
+    let admin = Caller::certified(Profile::admin());
+    assert_eq!(admin.ask(&server, "DELETE /api/v1/nodes/n7", &json!({})).await.0, 200);
+    let noticed = async { while stolen.ask(&server, secret, &json!({})).await.0 == 200 {} };
+    tokio::time::timeout(PATIENCE, noticed).await.expect("it is noticed");
+    stolen.is_refused(&server, 403, OF_THE_NODE).await;
+
+    let new = register_n7(&server, "second").await;
+    assert_eq!(new.ask(&server, secret, &json!({})).await.0, 200);
+    stolen.is_refused(&server, 403, OF_THE_NODE).await;
+    let (_, answer) = stolen.ask(&server, secret, &json!({})).await;
+    assert!(answer.to_string().contains("another installation"), "{answer}");
+}
+
+/// A node reads its pods and what these use, and creates tokens for them only.
+#[tokio::test]
+async fn a_node_reads_what_its_pods_use() {
+    let server = cluster().await;
+    let pod = create_pod_on_n7(&server).await;
+    let node = register_n7(&server, "first").await;
     for line in [
         "GET /api/v1/namespaces/shop/pods/own",
         "GET /api/v1/namespaces/shop/secrets/key",
@@ -677,6 +789,9 @@ async fn the_audit_log_names_every_attempt() {
         .await;
     let as_admin = "GET /api/v1/nodes Impersonate-User: trireme-admin; Impersonate-Group: system:masters";
     ann.is_refused(&server, 403, as_admin).await;
+    let spec = json!({"serviceAccountName": "none", "containers": [{"name": "main", "image": "web:1"}]});
+    let pod = json!({"metadata": {"name": "odd"}, "spec": spec});
+    assert_eq!(ann.ask(&server, "POST /api/v1/namespaces/shop/pods", &pod).await.0, 403);
     let deletion = "DELETE /api/v1/namespaces/shop/pods/web";
     Caller::default().is_refused(&server, 401, deletion).await;
     Caller::with_token("x").is_refused(&server, 401, deletion).await;
@@ -696,6 +811,11 @@ async fn the_audit_log_names_every_attempt() {
     let admin = Caller::certified(Profile::admin());
     let secret = "GET /api/v1/namespaces/bank/secrets/key";
     assert_eq!(admin.ask(&server, secret, &json!({})).await.0, 200);
+
+    // The error quotes the value, and its record must not.
+    let wrong = json!({"metadata": {"name": "wrong"}, "stringData": "canary"});
+    let (code, answer) = admin.ask(&server, "POST /api/v1/namespaces/bank/secrets", &wrong).await;
+    assert_eq!(code, 400, "{answer}");
 
     let (mut cluster, _) = server.admin().cluster().await.expect("connected");
     let mut read = async |refused| {
@@ -730,6 +850,7 @@ async fn the_audit_log_names_every_attempt() {
     for expected in [
         "ann get secrets bank key 403",
         "ann list nodes - - 403",
+        "ann create pods shop odd 403",
         "system:anonymous delete pods shop web 401",
         "- delete pods shop web 401",
         "ann list secrets bank - 403",

@@ -1,13 +1,40 @@
 //! Tests clients during a replacement of the certificate authority.
 
+use http_body_util::BodyExt;
+use rustls_pki_types::ServerName;
+use serde_json::json;
+use tokio_rustls::TlsConnector;
 use trireme_client::{join, join::renew};
 use trireme_proto::v1::JoinRole;
 
 use super::{
+    attackers::Caller,
     joining::{make_token, params},
     *,
 };
-use crate::pki::{Rotation, RotationStep};
+use crate::pki::{Rotation, RotationStep, TrustedRoots, client_config_with};
+
+const PATIENCE: Duration = Duration::from_secs(20);
+
+#[tokio::test]
+async fn a_server_resumes_no_session_with_a_server_of_a_dropped_authority() {
+    let server = TestServer::start().await;
+    let roots = TrustedRoots::new(server.authority.certificate_pem()).expect("a CA");
+    let config = client_config_with(server.certificates.clone(), roots.clone()).expect("TLS");
+    let connect = async || {
+        let tcp = TcpStream::connect(&server.address).await.expect("connected");
+        let name = ServerName::try_from("localhost").expect("a name");
+        TlsConnector::from(config.clone()).connect(name, tcp).await
+    };
+    let mut first = connect().await.expect("trusted");
+    // The ticket of a session comes before the first response.
+    let request = b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n";
+    first.write_all(request).await.expect("sent");
+    first.read_u8().await.expect("a response");
+    let other = CertificateAuthority::create_next("test-cluster", server.environment.timestamp()).expect("a CA");
+    roots.replace(other.certificate_pem()).expect("replaced");
+    assert!(connect().await.is_err());
+}
 
 #[tokio::test]
 async fn clients_follow_a_new_authority() {
@@ -34,6 +61,11 @@ async fn clients_follow_a_new_authority() {
     };
     let (old_ca, old_admin) = (server.authority.certificate_pem(), server.admin());
     let old_identity = old_admin.connection().config().identity.clone().expect("a certificate");
+    let line = "GET /api/v1/namespaces?watch=1";
+    let old_watch = Caller::certified(Profile::admin())
+        .send(&server, line, &json!({}))
+        .await;
+    assert_eq!(old_watch.status(), 200);
 
     step_to(RotationStep::Trust);
     let both = renew(&old_admin).await.expect("renewed");
@@ -74,6 +106,9 @@ async fn clients_follow_a_new_authority() {
     };
     join(params(&server, token, "n2")).await.expect("joined");
 
+    let mut watch = old_watch.into_body();
+    old_admin.discover().await.expect("open connections go on");
+
     step_to(RotationStep::Done);
     works(new.certificate_pem(), &renewed.identity)
         .await
@@ -81,5 +116,10 @@ async fn clients_follow_a_new_authority() {
     works(new.certificate_pem(), &old_identity)
         .await
         .expect_err("the old one is not trusted any more");
-    old_admin.discover().await.expect("open connections go on");
+    let ended = async { while let Some(Ok(_)) = watch.frame().await {} };
+    tokio::time::timeout(PATIENCE, ended).await.expect("open requests end");
+    let refused = async { while old_admin.discover().await.is_ok() {} };
+    tokio::time::timeout(PATIENCE, refused)
+        .await
+        .expect("open connections end");
 }

@@ -1,6 +1,9 @@
 //! Tests tokens of an external issuer, which runs in these tests.
 
-use axum::{Router, routing::get};
+use axum::{
+    Router,
+    routing::{get, post},
+};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use http_body_util::BodyExt;
 use ring::{
@@ -12,6 +15,7 @@ use trireme_logic::token_issuers::AuthenticationSettings;
 
 use super::{
     attackers::{Caller, create_default_roles},
+    page::{session, sign_in},
     *,
 };
 
@@ -42,8 +46,11 @@ impl Key {
     }
 
     fn sign(&self, claims: &Value) -> String {
-        let header = json!({"alg": "ES256", "kid": self.id});
-        let parts = [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+        self.sign_with(&json!({"alg": "ES256", "kid": self.id}), claims)
+    }
+
+    fn sign_with(&self, header: &Value, claims: &Value) -> String {
+        let parts = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
         let signed = parts.join(".");
         let signature = self.pair.sign(&SystemRandom::new(), signed.as_bytes()).expect("signed");
         format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature.as_ref()))
@@ -81,16 +88,30 @@ impl Outside {
     }
 }
 
+/// Answers as a token endpoint whose codes are the tokens themselves.
+async fn redeem(form: String) -> String {
+    let form = percent_encoding::percent_decode_str(&form).decode_utf8_lossy();
+    let code = form.strip_prefix("grant_type=authorization_code&client_id=trireme&code=");
+    match code.and_then(|code| code.strip_suffix("&code_verifier=proof&redirect_uri=https://localhost/ui/")) {
+        Some(token) => json!({"id_token": token}).to_string(),
+        None => json!({"error": "invalid_grant"}).to_string(),
+    }
+}
+
 /// Starts an issuer with these keys. Returns its URL, and the file that makes a server trust it.
 async fn issuer(keys: Arc<Mutex<Value>>, stop: &CancellationToken) -> (String, String) {
     let server = Outside::bind().await;
     let (url, ca_pem) = (server.url.clone(), server.ca_pem.clone());
-    let description = json!({"issuer": url, "jwks_uri": format!("{url}/keys")});
+    let description = json!({
+        "issuer": url, "jwks_uri": format!("{url}/keys"),
+        "authorization_endpoint": format!("{url}/login"), "token_endpoint": format!("{url}/token"),
+    });
     let describe = move || std::future::ready(description.to_string());
     let show = move || std::future::ready(keys.lock().expect("no panic").to_string());
     let router = Router::new()
         .route("/.well-known/openid-configuration", get(describe))
-        .route("/keys", get(show));
+        .route("/keys", get(show))
+        .route("/token", post(redeem));
     server.serve(router, stop);
     let file = json!({
         "apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration",
@@ -143,6 +164,11 @@ async fn people_log_in_with_the_token_of_an_issuer() {
         claims[name] = value;
         assert_eq!(whoami(&old.sign(&claims)).await.0, 401, "{name}");
     }
+    let critical = json!({"alg": "ES256", "kid": "old", "crit": ["binding"], "binding": "a"});
+    assert_eq!(whoami(&old.sign_with(&critical, &claims)).await.0, 401);
+    // A token cannot bring its own key.
+    let with_key = json!({"alg": "ES256", "jwk": new.public()});
+    assert_eq!(whoami(&new.sign_with(&with_key, &claims)).await.0, 401);
     // Another issuer cannot use the id of the key.
     assert_eq!(whoami(&Key::new("old").sign(&claims)).await.0, 401);
     assert_eq!(whoami(&format!("{token}A")).await.0, 401);
@@ -195,5 +221,40 @@ async fn a_watch_ends_when_its_issuer_is_removed() {
         ann.ask(&server, "GET /api/v1/configmaps?watch=1", &json!({})).await.0,
         401
     );
+    stop.cancel();
+}
+
+#[tokio::test]
+async fn the_web_page_signs_in_with_a_code() {
+    let (stop, key) = (CancellationToken::new(), Key::new("key"));
+    let (url, file) = issuer(Arc::new(Mutex::new(json!({"keys": [key.public()]}))), &stop).await;
+    let config = AuthenticationConfig {
+        settings: AuthenticationSettings::parse(&file).expect("a file"),
+        ..AuthenticationConfig::default()
+    };
+    let issuers = Authenticators::new(config).expect("issuers");
+    let server = TestServer::start_with(AllowedClients::Anyone, Bounds::default(), issuers).await;
+    assert_eq!(session(&server, "cookie: a=b").await, json!({"issuers": [url]}));
+    let line = format!("GET /ui/api/issuer?issuer={url} x-trireme-page: {}", "A".repeat(43));
+    let (_, login) = Caller::default().ask(&server, &line, &Value::Null).await;
+    let endpoint = format!("{url}/login");
+    let expected = json!({"authorizationEndpoint": endpoint, "clientId": "trireme", "scope": "openid profile email"});
+    assert_eq!(login, expected);
+
+    let end = server.environment.timestamp().as_second() + 3_600;
+    let claims = json!({"iss": url, "aud": "trireme", "sub": "ann", "groups": [], "exp": end});
+    let answer =
+        json!({"issuer": url, "code": key.sign(&claims), "verifier": "proof", "redirectUri": "https://localhost/ui/"});
+    let cookie = sign_in(&server, &answer).await.expect("signed in");
+    assert_eq!(session(&server, &cookie).await["user"]["name"], "login:ann");
+    for (name, value, code) in [
+        ("verifier", json!("guess"), 401),
+        ("code", json!(Key::new("key").sign(&claims)), 401),
+        ("issuer", json!("https://localhost:1"), 400),
+    ] {
+        let mut answer = answer.clone();
+        answer[name] = value;
+        assert_eq!(sign_in(&server, &answer).await, Err(code), "{name}");
+    }
     stop.cancel();
 }

@@ -1,5 +1,6 @@
 //! Tests the REST interface over a real port with plain HTTP/1.1 and HTTP/2 over TLS.
 
+mod accounts;
 mod aggregation;
 mod answers;
 mod conformance;

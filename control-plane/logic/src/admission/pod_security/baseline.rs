@@ -53,17 +53,19 @@ const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 pub(super) fn check(pod: &PodView<'_>, is_restricted: bool) -> Vec<Violation> {
     // In Kubernetes, stricter rules replace these from the version on in which they came.
     let is_replaced = |since: u32| is_restricted && pod.version >= since;
+    // The stricter rules about capabilities and seccomp leave out pods for Windows, so these stay for them.
+    let is_replaced_for_linux = |since: u32| is_replaced(since) && pod.is_linux();
     let found = [
         app_armor(pod),
-        (!is_replaced(22)).then(|| capabilities(pod)).flatten(),
+        (!is_replaced_for_linux(22)).then(|| capabilities(pod)).flatten(),
         host_namespaces(pod),
         (!is_replaced(0)).then(|| host_paths(pod)).flatten(),
         host_ports(pod),
         (pod.version >= 34).then(|| probe_hosts(pod)).flatten(),
         privileged(pod),
-        proc_mount(pod),
+        proc_mount(pod, is_restricted),
         se_linux(pod),
-        (!is_replaced(19)).then(|| seccomp(pod)).flatten(),
+        (!is_replaced_for_linux(19)).then(|| seccomp(pod)).flatten(),
         sysctls(pod),
         host_process(pod),
     ];
@@ -199,9 +201,9 @@ fn privileged(pod: &PodView<'_>) -> Option<Violation> {
     Some(Violation::new("privileged", detail))
 }
 
-fn proc_mount(pod: &PodView<'_>) -> Option<Violation> {
-    // A user namespace makes it harmless.
-    if pod.version >= 35 && pod.spec.host_users == Some(false) {
+fn proc_mount(pod: &PodView<'_>, is_restricted: bool) -> Option<Violation> {
+    // A user namespace makes it harmless enough for `baseline`.
+    if !is_restricted && pod.version >= 35 && pod.spec.host_users == Some(false) {
         return None;
     }
     let kind = |container: &super::ContainerView<'_>| {

@@ -13,13 +13,13 @@ use trireme_proto::api::{
     apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet},
     batch::v1::{CronJob, Job},
     core::v1::{
-        ContainerPort, Lifecycle, Pod, PodSpec, PodTemplate, PodTemplateSpec, Probe, ReplicationController,
+        ContainerPort, Lifecycle, Namespace, Pod, PodSpec, PodTemplate, PodTemplateSpec, Probe, ReplicationController,
         SecurityContext,
     },
 };
 
 use super::{AdmissionError, AdmissionLookup, AdmissionPlugin, AdmissionRequest, Operation};
-use crate::object::Object;
+use crate::{facts::pods, kind::metadata_of, object::Object};
 
 /// Prefix of the labels.
 const LABEL: &str = "pod-security.kubernetes.io/";
@@ -96,11 +96,51 @@ impl PodSecurityPolicy {
             let version = value("-version").and_then(|version| version.strip_prefix("v1.")?.parse().ok());
             Standard { level, version }
         };
+        let (enforce, mut warn) = (standard("enforce"), standard("warn"));
+        // Otherwise the writer of a Deployment would not hear that its pods are refused.
+        if !labels.contains_key(&format!("{LABEL}warn")) && enforce.level > warn.level {
+            warn.level = enforce.level;
+            if !labels.contains_key(&format!("{LABEL}warn-version")) {
+                warn.version = enforce.version;
+            }
+        }
         Self {
-            enforce: standard("enforce"),
-            warn: standard("warn"),
+            enforce,
+            warn,
             audit: standard("audit"),
         }
+    }
+}
+
+impl Standard {
+    /// Returns the standard that a changed namespace begins to enforce, if its pods can break it.
+    pub fn newly_enforced(namespace: &dyn Object, old: &dyn Object) -> Option<Self> {
+        namespace.downcast_ref::<Namespace>()?;
+        let [new, old] = [namespace, old].map(|object| PodSecurityPolicy::of_labels(&object.metadata().labels).enforce);
+        let is_looser = new.version == old.version && new.level <= old.level;
+        (new.level != Level::Privileged && !is_looser).then_some(new)
+    }
+
+    /// Returns warnings about the pods of a namespace that break this standard. Pods with the same faults share a line.
+    pub fn warnings_about<'a>(self, namespace: &str, pods: impl Iterator<Item = &'a Pod>) -> Vec<String> {
+        let mut by_faults: BTreeMap<String, (&str, usize)> = BTreeMap::new();
+        for pod in pods {
+            let meta = metadata_of(pod);
+            let broken = broken_rules(self, pods::spec(pod), Some(&meta.annotations));
+            let reasons: Vec<&str> = broken.iter().map(|violation| violation.reason.as_str()).collect();
+            if !reasons.is_empty() {
+                by_faults.entry(reasons.join(", ")).or_insert((meta.name.as_str(), 0)).1 += 1;
+            }
+        }
+        let first = (!by_faults.is_empty()).then(|| {
+            format!("existing pods in namespace {namespace:?} violate the new PodSecurity enforce level \"{self}\"")
+        });
+        let lines = by_faults.iter().map(|(reasons, (name, count))| match count - 1 {
+            0 => format!("{name}: {reasons}"),
+            1 => format!("{name} (and 1 other pod): {reasons}"),
+            others => format!("{name} (and {others} other pods): {reasons}"),
+        });
+        first.into_iter().chain(lines).collect()
     }
 }
 
@@ -168,6 +208,11 @@ impl<'a> PodView<'a> {
         }
     }
 
+    /// Returns false if the rules about Linux have no meaning for the pod.
+    fn is_linux(&self) -> bool {
+        self.version < 25 || self.spec.os.as_ref().is_none_or(|os| os.name != "windows")
+    }
+
     /// Returns the names of the containers that match, as `container "a"` or `containers "a", "b"`.
     fn named(&self, is_bad: impl Fn(&ContainerView<'_>) -> bool) -> Option<String> {
         let bad = self.containers.iter().filter(|container| is_bad(container));
@@ -196,14 +241,18 @@ fn quoted(names: &[&str]) -> String {
     names.join(", ")
 }
 
-/// Returns all broken rules in one line; `None` if the pod meets the standard.
-fn violations(standard: Standard, spec: &PodSpec, annotations: Option<&BTreeMap<String, String>>) -> Option<String> {
+fn broken_rules(standard: Standard, spec: &PodSpec, annotations: Option<&BTreeMap<String, String>>) -> Vec<Violation> {
     let pod = PodView::new(spec, annotations, standard.version.unwrap_or(LATEST).min(LATEST));
-    let found = match standard.level {
+    match standard.level {
         Level::Privileged => Vec::new(),
         Level::Baseline => baseline::check(&pod, false),
         Level::Restricted => [baseline::check(&pod, true), restricted::check(&pod)].concat(),
-    };
+    }
+}
+
+/// Returns all broken rules in one line; `None` if the pod meets the standard.
+fn violations(standard: Standard, spec: &PodSpec, annotations: Option<&BTreeMap<String, String>>) -> Option<String> {
+    let found = broken_rules(standard, spec, annotations);
     let lines = found
         .iter()
         .map(|violation| format!("{} ({})", violation.reason, violation.detail));

@@ -19,9 +19,7 @@ const VOLUMES: &[&str] = &[
 
 /// Returns the broken rules.
 pub(super) fn check(pod: &PodView<'_>) -> Vec<Violation> {
-    let is_windows = pod.spec.os.as_ref().is_some_and(|os| os.name == "windows");
-    // These have no meaning there.
-    let is_linux = pod.version < 25 || !is_windows;
+    let is_linux = pod.is_linux();
     let found = [
         (is_linux && pod.version >= 8).then(|| escalation(pod)).flatten(),
         (is_linux && pod.version >= 22).then(|| capabilities(pod)).flatten(),

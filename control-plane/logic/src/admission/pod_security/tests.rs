@@ -145,6 +145,8 @@ fn labels_name_the_standards() {
     ]));
     assert_eq!(policy.enforce.to_string(), "baseline:v1.30");
     assert_eq!(policy.warn.to_string(), "restricted:latest");
+    let enforced = PodSecurityPolicy::of_labels(&labels(&[(&enforce, "baseline"), (&version, "v1.30")]));
+    assert_eq!(enforced.warn, policy.enforce);
     assert_eq!(PodSecurityPolicy::of_labels(&labels(&[])), PodSecurityPolicy::default());
 }
 
@@ -203,4 +205,19 @@ fn workloads_are_warned_about_and_audited() {
         pod_security_annotation(&PodSecurityPolicy::default(), &deployment),
         None
     );
+}
+
+#[test]
+fn restricted_has_no_way_around() {
+    let mut for_windows = container(json!({"capabilities": {"add": ["SYS_ADMIN"]}}));
+    for_windows["spec"]["os"] = json!({"name": "windows"});
+    let found = broken(Level::Restricted, None, &pod(for_windows)).expect("refused");
+    assert!(found.contains("SYS_ADMIN"), "{found}");
+
+    let mut unmasked = container(json!({"procMount": "Unmasked"}));
+    unmasked["spec"]["hostUsers"] = json!(false);
+    let unmasked = pod(unmasked);
+    assert_eq!(broken(Level::Baseline, None, &unmasked), None);
+    let found = broken(Level::Restricted, None, &unmasked).expect("refused");
+    assert!(found.contains("procMount"), "{found}");
 }

@@ -56,7 +56,7 @@ fn a_new_object_is_compared_with_an_empty_one() {
             "volumeMounts": [{"name": "v", "mountPath": "/v"}],
         }],
         "volumes": [{"name": "v", "emptyDir": {}}], "tolerations": [{"key": "a"}], "nodeSelector": {"a": "b"},
-        "securityContext": {}, "terminationGracePeriodSeconds": 0, "hostNetwork": true,
+        "securityContext": {}, "terminationGracePeriodSeconds": 0, "hostNetwork": true, "imagePullSecrets": [{"name": "s"}],
     });
     let labels = json!({"app": "a"});
     let meta = json!({"name": "it", "labels": labels, "annotations": {"a": ""}, "finalizers": ["a/b"]});

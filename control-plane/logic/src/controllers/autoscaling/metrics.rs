@@ -204,6 +204,12 @@ impl Subject<'_> {
     fn requests(&self, resource: &str, container: Option<&str>) -> Result<BTreeMap<String, i64>, String> {
         let mut requests = BTreeMap::new();
         for pod in self.pods.iter().filter(|pod| pods::is_active(pod)) {
+            let whole = pods::spec(pod).resources.as_ref().filter(|_| container.is_none());
+            if let Some(request) = whole.and_then(|whole| whole.requests.get(resource)) {
+                let milli = request.amount().unwrap_or_default().milli_value();
+                requests.insert(name_of(pod).to_owned(), milli);
+                continue;
+            }
             let mut measured = pods::lasting_containers(pods::spec(pod))
                 .filter(|found| container.is_none_or(|name| name == found.name))
                 .peekable();

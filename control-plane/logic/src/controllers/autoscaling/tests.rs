@@ -2,6 +2,7 @@
 
 mod loops;
 mod served;
+mod states;
 
 use std::collections::BTreeMap;
 
@@ -313,6 +314,7 @@ fn a_refused_size_is_told_with_all_conditions() {
     let refusal = Refusal {
         action: Action::Update,
         info: &Deployment::INFO,
+        namespace: "default".into(),
         name: "web".to_owned(),
         message: "denied".to_owned(),
     };
@@ -460,4 +462,17 @@ fn unready_and_missing_pods_make_changes_smaller() {
     let nobody = PodGroups::new(&[], &BTreeMap::new(), true, now);
     let tolerance = Tolerance { up: 0.1, down: 0.1 };
     assert!(replicas_for(&Goal::Average(100), nobody, 1, tolerance).is_err());
+}
+
+#[test]
+fn the_request_of_a_whole_pod_counts() {
+    let mut harness = cluster(2, json!({}), 1);
+    harness.change::<Deployment>("default", "web", |deployment| {
+        let template = deployment.spec.as_mut().unwrap().template.as_mut().unwrap();
+        let spec = template.spec.as_mut().unwrap();
+        spec.resources = spec.containers[0].resources.take();
+    });
+    harness.settle();
+    run(&mut harness, 120, busy);
+    assert_eq!(size(&harness), 8);
 }

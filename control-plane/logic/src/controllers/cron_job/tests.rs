@@ -93,7 +93,7 @@ fn policies_for_jobs_that_take_longer() {
     }
 }
 
-/// Conformance: CronJob should delete successful and failed finished jobs above the history limits.
+/// E2e: CronJob should delete successful and failed finished jobs above the history limits.
 #[test]
 fn only_some_finished_jobs_are_kept() {
     for (exit_code, kept) in [(0, 3), (1, 1)] {
@@ -167,6 +167,27 @@ fn a_new_schedule_has_no_past() {
         }];
     });
     harness.pass_seconds(60);
+    assert_eq!(created(&harness), 0);
+}
+
+/// Neither does a schedule in another time zone: kubernetes/kubernetes#63371.
+#[test]
+fn a_new_time_zone_has_no_past() {
+    let mut harness = Harness::with(vec![Box::new(CronJobController)], 6);
+    create(&mut harness, |spec| spec.schedule = "15 23 * * *".into());
+    harness.pass_seconds(300);
+    let now = harness.now;
+    harness.change::<CronJob>("default", "tick", |cron| {
+        // It is 23:18 there.
+        cron.spec.as_mut().unwrap().time_zone = Some("Europe/Berlin".into());
+        let raw = br#"{"f:spec":{"f:timeZone":{}}}"#.to_vec().into();
+        cron.metadata.as_mut().unwrap().managed_fields = vec![ManagedFieldsEntry {
+            time: Some(now),
+            fields_v1: Some(FieldsV1 { raw }),
+            ..ManagedFieldsEntry::default()
+        }];
+    });
+    harness.settle();
     assert_eq!(created(&harness), 0);
 }
 

@@ -135,3 +135,16 @@ fn a_definition_ends_after_its_objects() {
     assert_eq!(cluster.world.list_objects(ops.info(), "").count(), 0);
     assert!(cluster.world.kinds().is_gone("example.com", "Widget"));
 }
+
+#[test]
+fn a_definition_with_the_name_of_a_compiled_kind_deletes_no_objects() {
+    let mut cluster = Cluster::default();
+    let ops = crate::kinds::by_kind("networking.k8s.io", "Ingress").expect("compiled");
+    let ingress = json!({"metadata": {"name": "web", "namespace": "shop", "uid": "1"}});
+    cluster.put(ops.from_json_value(ingress).expect("an Ingress"));
+    let mut definition = custom_definition("ingresses.networking.k8s.io", "Ingress", &json!({}));
+    definition.metadata.get_or_insert_default().finalizers = vec![FINALIZER.to_owned()];
+    let mut outcome = Outcome::default();
+    end(&cluster.world, &definition, at(1), &mut outcome);
+    assert!(matches!(outcome.writes[..], [Write::UpdateOwnership(_)]));
+}

@@ -395,3 +395,14 @@ fn every_node_of_a_large_cluster_gets_its_pod() {
         assert_eq!(super::pod::node_of(pod), Some(binding.node.as_str()));
     }
 }
+
+/// kubernetes/kubernetes#100683: a set whose pods were refused seemed to want none.
+#[test]
+fn refused_pods_are_missing_in_the_status() {
+    let mut harness = Harness::new(3, 1);
+    harness.pod_quota = 1;
+    harness.create(mk_daemon_set("default", "agent"));
+    harness.pass_seconds(10);
+    let status = status(&harness);
+    assert_eq!((status.desired_number_scheduled, status.number_ready), (3, 1));
+}

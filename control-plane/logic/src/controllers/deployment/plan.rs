@@ -163,7 +163,12 @@ impl<'a> Plan<'a> {
 
     /// Returns how many pods may exist beyond the desired number.
     pub(super) fn max_surge(&self) -> i32 {
-        if self.recreates() { 0 } else { self.bounds().0 }
+        let surge = if self.recreates() { 0 } else { self.bounds().0 };
+        // The sum with the desired number must not overflow. A rollout never uses more than that number anyway.
+        match surge.checked_add(self.replicas()) {
+            Some(_) => surge,
+            None => self.replicas().min(i32::MAX - self.replicas()),
+        }
     }
 
     /// Returns how many of the desired pods may be unavailable.

@@ -15,7 +15,7 @@ use crate::{
     facts::owners::{self, POD_TEMPLATE_HASH},
     kind::metadata_of,
     kinds::template_with_defaults,
-    limits::REVISION_HISTORY_BYTES,
+    limits::{DNS_SUBDOMAIN_BYTES, REVISION_HISTORY_BYTES},
     object::ObjectKey,
 };
 
@@ -74,7 +74,8 @@ impl Plan<'_> {
         let template = self.spec().template.clone().unwrap_or_default();
         let hash = template_hash(&template, self.status().collision_count);
         let meta = metadata_of(&self.deployment);
-        let name = format!("{}-{hash}", meta.name);
+        let kept = meta.name.floor_char_boundary(DNS_SUBDOMAIN_BYTES - HASH_LENGTH - 1);
+        let name = format!("{}-{hash}", meta.name[..kept].trim_end_matches('.'));
         if self
             .world
             .get::<ReplicaSet>(&ObjectKey::new(meta.namespace.as_str(), name.as_str()))

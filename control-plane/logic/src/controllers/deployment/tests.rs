@@ -120,6 +120,30 @@ fn first_rollout_completes() {
     assert_eq!(annotations["deployment.kubernetes.io/revision"], "1");
 }
 
+#[test]
+fn the_longest_name_leaves_room_for_the_hash() {
+    let mut harness = cluster(1);
+    let mut deployment = mk_deployment("default", "web", 1);
+    deployment.metadata.as_mut().unwrap().name = "a".repeat(crate::limits::DNS_SUBDOMAIN_BYTES);
+    harness.create(deployment);
+    harness.settle();
+    let set = harness.list::<ReplicaSet>()[0];
+    assert_eq!(metadata_of(set).name.len(), crate::limits::DNS_SUBDOMAIN_BYTES);
+    assert_eq!(harness.active_pods().len(), 1);
+}
+
+#[test]
+fn the_largest_surge_does_not_overflow() {
+    let mut harness = cluster(1);
+    let mut deployment = mk_deployment("default", "web", 2);
+    deployment.spec.as_mut().unwrap().strategy = Some(rolling(i32::MAX, 0));
+    harness.create(deployment);
+    harness.settle();
+    change(&mut harness, |deployment| set_image(deployment, "next"));
+    harness.settle();
+    assert_eq!(images(&harness), ["next", "next"]);
+}
+
 /// Checks both bounds of a rolling update. The lower one applies once all pods have been available.
 fn bounds(most: usize, least: usize) -> impl Fn(&World) + 'static {
     let armed = Cell::new(false);

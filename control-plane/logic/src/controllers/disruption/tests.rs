@@ -270,6 +270,7 @@ fn a_charge_that_a_count_did_not_see_is_not_lost() {
     }
 }
 
+/// Conformance: DisruptionController should observe PodDisruptionBudget status updated.
 #[test]
 fn a_new_spec_is_counted_anew() {
     let mut harness = cluster();

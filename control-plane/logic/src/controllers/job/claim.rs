@@ -20,7 +20,11 @@ pub(super) fn claims(world: &World, job: &Job) -> Vec<Write> {
     }
     let own = world.controlled_by::<Pod>(owners::uid_of(job));
     let strangers = own.filter(|pod| !owners::is_terminating(*pod) && !selects(job, pod));
-    let free = world.without_controller::<Pod>(&metadata_of(job).namespace);
+    let labels = job
+        .spec
+        .as_ref()
+        .and_then(|spec| Some(&spec.selector.as_ref()?.match_labels));
+    let free = world.orphaned_pods(&metadata_of(job).namespace, labels).into_iter();
     let orphans = free.filter(|pod| !owners::is_terminating(*pod) && selects(job, pod));
     strangers
         .map(|pod| release(job, pod))
@@ -41,7 +45,8 @@ pub(super) fn is_left_over(world: &World, pod: &Pod) -> bool {
     let Some(owner) = owners::controller_named::<Job>(meta) else {
         return false;
     };
-    match world.by_uid(&owner.uid).and_then(|object| object.downcast_ref::<Job>()) {
+    let job = world.by_uid(&owner.uid).and_then(|object| object.downcast_ref::<Job>());
+    match job.filter(|job| metadata_of(*job).namespace == meta.namespace) {
         Some(job) => jobs::is_managed_here(job) && jobs::is_finished(job),
         None => {
             let key = ObjectKey::new(meta.namespace.as_str(), owner.name.as_str());
@@ -65,10 +70,12 @@ pub(super) fn adopter<'a>(world: &'a World, pod: &'a Pod) -> Option<&'a Job> {
     let named = named
         .and_then(|object| object.downcast_ref::<Job>())
         .filter(|job| metadata_of(*job).namespace == meta.namespace);
-    let is_manual = |job: &&Job| job.spec.as_ref().is_some_and(|spec| spec.manual_selector == Some(true));
-    named
-        .filter(adopts)
-        .or_else(|| world.list::<Job>(&meta.namespace).filter(is_manual).find(adopts))
+    named.filter(adopts).or_else(|| {
+        world
+            .jobs_with_manual_selector(&meta.namespace)
+            .into_iter()
+            .find(adopts)
+    })
 }
 
 /// True if the Job's selector matches the pod. An empty selector matches nothing.

@@ -25,7 +25,11 @@ use super::{
 };
 use crate::{
     controller::{Context, EventRecord, EventType, Outcome, Write},
-    controllers::{names, ownership::pod_events},
+    controllers::{
+        names,
+        ownership::{obstacle, pod_events},
+        replication::REPLICA_FAILURE,
+    },
     facts::{
         conditions, jobs, owners,
         pods::{is_bound, is_ready, status},
@@ -39,8 +43,8 @@ use crate::{
 
 const SUSPENDED: &str = "Suspended";
 
-/// Reconciles a Job. `may_create` is false if the registry has just refused its pods.
-pub(super) fn run(world: &World, job: &Job, context: &Context, may_create: bool) -> Outcome {
+/// Reconciles a Job. `refusal` is the reason if the registry has just refused its pods.
+pub(super) fn run(world: &World, job: &Job, context: &Context, refusal: Option<&str>) -> Outcome {
     let claims = claim::claims(world, job);
     let Some(spec) = job.spec.as_ref().filter(|_| claims.is_empty()) else {
         return Outcome {
@@ -55,6 +59,7 @@ pub(super) fn run(world: &World, job: &Job, context: &Context, may_create: bool)
         ownership: Vec::new(),
         deletes: Vec::new(),
         deleted: Vec::new(),
+        refusal: None,
         outcome: Outcome::default(),
     };
     if owners::is_terminating(job) {
@@ -65,9 +70,10 @@ pub(super) fn run(world: &World, job: &Job, context: &Context, may_create: bool)
     match verdict::of(&pass.state, context.now) {
         Some(verdict) => pass.end(&verdict),
         None => {
+            pass.refusal = refusal.map(str::to_owned);
             pass.go_on(
                 world,
-                may_create && !world.is_namespace_closed(&metadata_of(job).namespace),
+                refusal.is_none() && !world.is_namespace_closed(&metadata_of(job).namespace),
             );
             pass.outcome.requeue_at = times::earlier(pass.outcome.requeue_at, verdict::deadline(&pass.state));
         }
@@ -82,6 +88,8 @@ struct Pass<'a> {
     ownership: Vec<Write>,
     deletes: Vec<Write>,
     deleted: Vec<JobPod<'a>>,
+    /// Reason why missing pods are not created.
+    refusal: Option<String>,
     outcome: Outcome,
 }
 
@@ -230,7 +238,15 @@ impl<'a> Pass<'a> {
         let waits = replaces_only_failed(self.state.spec);
         let ending = if waits { self.state.ending() } else { 0 };
         let missing = missing.saturating_sub(usize::try_from(ending).unwrap_or(0));
-        if missing > 0 {
+        if missing == 0 {
+            return;
+        }
+        let template = self.state.spec.template.as_ref();
+        if let Some((message, until)) = template.and_then(|template| obstacle(world, template, self.context.now)) {
+            self.outcome.requeue_at = times::earlier(self.outcome.requeue_at, Some(until));
+            self.tell(EventType::Warning, "FailedCreate", &message);
+            self.refusal = Some(message);
+        } else {
             let (places, delay) = self.places(missing.min(WRITES_PER_RECONCILE), to_replace);
             self.outcome.requeue_at = times::earlier(self.outcome.requeue_at, delay);
             self.create_at(world, &places, to_replace);
@@ -297,7 +313,12 @@ impl<'a> Pass<'a> {
     /// Puts the writes in their order. New pods come first, so that a status never reports pods that were refused. Pods
     /// are deleted last, when they no longer count.
     fn finish(mut self) -> Outcome {
-        let status = self.counted_status();
+        let mut status = self.counted_status();
+        let (known, now) = (&mut status.conditions, self.context.now);
+        match &self.refusal {
+            Some(why) => conditions::set(known, REPLICA_FAILURE, "True", "FailedCreate", why, now),
+            None => conditions::remove(known, REPLICA_FAILURE),
+        };
         let mut writes = self.creates;
         if self.state.job.status.as_ref() != Some(&status) {
             let mut job = self.state.job.clone();

@@ -15,7 +15,7 @@ use crate::{
     facts::{jobs, owners, pods},
     kind::{Kind, metadata_of},
     object::ObjectKey,
-    testing::{at, harness::Harness, labels, mk_job},
+    testing::{at, harness::Harness, labels, mk_job, mk_namespace},
 };
 
 /// A cluster of two nodes. Containers run until the test says otherwise.
@@ -271,6 +271,7 @@ fn a_refused_pod_is_reported_and_the_deadline_counts() {
     let refusal = Refusal {
         action: Action::Create,
         info: &Pod::INFO,
+        namespace: "default".into(),
         name: "web-x7k2p".into(),
         message: "pods \"web-x7k2p\" is forbidden: exceeded quota: small".into(),
     };
@@ -294,4 +295,24 @@ fn a_refused_pod_is_reported_and_the_deadline_counts() {
         harness.put(Box::new(job));
         harness.settle();
     }
+}
+
+#[test]
+fn a_pod_of_another_namespace_does_not_count() {
+    let mut harness = cluster(10);
+    create(&mut harness, 1, |_| {});
+    harness.create(mk_namespace("other"));
+    harness.settle();
+    let mut stranger = harness.active_pods()[0].clone();
+    let meta = stranger.metadata.as_mut().unwrap();
+    (meta.namespace, meta.uid) = ("other".into(), "stranger".into());
+    meta.deletion_timestamp = Some(harness.now);
+    stranger.status.as_mut().unwrap().phase = "Succeeded".into();
+    harness.put(Box::new(stranger));
+    harness.full_pass();
+    harness.settle();
+    harness.full_pass();
+    harness.settle();
+    assert_eq!((status(&harness).succeeded, status(&harness).active), (0, 1));
+    assert_eq!(harness.store.list::<Pod>("other").count(), 0);
 }

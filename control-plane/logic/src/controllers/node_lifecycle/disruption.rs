@@ -1,21 +1,18 @@
 //! Decides whether pods may be evicted from an unready node, by the number of unready nodes in its zone.
 //!
 //! If most nodes fall silent at once, the cause is probably the network or the control plane. The rules and numbers are
-//! those of Kubernetes' node lifecycle controller.
+//! those of Kubernetes' node lifecycle controller, except that failed zones keep their pods while most nodes are silent.
 
-use trireme_proto::api::{
-    core::v1::{Node, NodeCondition},
-    meta::v1::Time,
-};
+use trireme_proto::api::{core::v1::Node, meta::v1::Time};
 
 use crate::{
-    facts::{conditions, times},
+    facts::times,
     kind::metadata_of,
     limits::{
         DISRUPTED_ZONE_PERCENT, EVICTION_SECONDS, FALLING_SILENT_PERCENT, LARGE_ZONE_NODES, SILENCE_JUDGEMENT_MS,
         SLOW_EVICTION_SECONDS, UNDISRUPTED_UNREADY_NODES,
     },
-    world::{World, Zone, ZoneNodes, Zones},
+    world::{World, Zone, ZoneNodes, Zones, unready_since},
 };
 
 /// Eviction rate for the unready nodes of a zone.
@@ -77,7 +74,7 @@ pub(super) fn eviction_from(world: &World, node: &Node, now: Time) -> Eviction {
     let zone = Zone::of(node);
     let why = |nodes: ZoneNodes| format!("{} of {} nodes in its zone are not ready", nodes.unready, nodes.total());
     let (why, until) = match pace(world.zones(), &zone) {
-        EvictionRate::Normal if unready_since(node, now).is_none() => return Eviction::Allowed,
+        EvictionRate::Normal if unready_since(node).is_none() => return Eviction::Allowed,
         EvictionRate::Normal => {
             let turn = turn_of(world, node, &zone, EVICTION_SECONDS, now);
             return if times::is_after(turn, now) {
@@ -151,10 +148,17 @@ fn pace(zones: &Zones, zone: &Zone) -> EvictionRate {
         return EvictionRate::ClusterDown;
     }
     let nodes = zones.nodes_of(zone);
-    // A zone without any ready node has failed, and other zones should take its pods.
-    let is_disrupted = nodes.ready > 0
-        && nodes.unready > UNDISRUPTED_UNREADY_NODES
-        && nodes.unready * 100 >= nodes.total() * DISRUPTED_ZONE_PERCENT;
+    // A zone without any ready node has failed. Other zones should take its pods, unless most of the cluster is silent.
+    let judged = if nodes.ready > 0 {
+        nodes
+    } else {
+        zones.all().fold(ZoneNodes::default(), |sum, (_, nodes)| ZoneNodes {
+            ready: sum.ready + nodes.ready,
+            unready: sum.unready + nodes.unready,
+        })
+    };
+    let is_disrupted =
+        judged.unready > UNDISRUPTED_UNREADY_NODES && judged.unready * 100 >= judged.total() * DISRUPTED_ZONE_PERCENT;
     match (is_disrupted, nodes.total() > LARGE_ZONE_NODES) {
         (false, _) => EvictionRate::Normal,
         (true, true) => EvictionRate::Slow(nodes),
@@ -162,29 +166,14 @@ fn pace(zones: &Zones, zone: &Zone) -> EvictionRate {
     }
 }
 
-/// Returns the time since which a node is not ready. `None` if it is ready.
-fn unready_since(node: &Node, now: Time) -> Option<Time> {
-    let conditions = node.status.as_ref().map_or(&[][..], |status| &status.conditions);
-    let ready: Option<&NodeCondition> = conditions::find(conditions, "Ready");
-    let since = match ready {
-        Some(ready) if ready.status == "True" => return None,
-        Some(ready) => ready.last_transition_time,
-        None => metadata_of(node).creation_timestamp,
-    };
-    // A time in the future was recorded before the clock was set back. Nothing waits for it.
-    Some(since.filter(|since| !times::is_after(*since, now)).unwrap_or_default())
-}
-
 /// Returns the time from which pods of a node may be evicted. The nodes of a zone take turns, one in each interval, and the
 /// node that has been unready for longest comes first.
 fn turn_of(world: &World, node: &Node, zone: &Zone, interval_seconds: i64, now: Time) -> Time {
-    let mut unready: Vec<(Time, &str)> = world
-        .list::<Node>("")
-        .filter_map(|other| Some((unready_since(other, now)?, other)))
-        .filter(|(_, other)| zone.contains(other))
-        .map(|(since, other)| (since, metadata_of(other).name.as_str()))
-        .collect();
-    unready.sort_unstable_by_key(|(since, name)| (times::order(*since), *name));
+    // A time in the future was recorded before the clock was set back. Nothing waits for it.
+    let is_future = |(since, _): &(Time, &str)| times::is_after(*since, now);
+    let future = world.unready_nodes(zone).rev().take_while(is_future);
+    let past = world.unready_nodes(zone).take_while(|other| !is_future(other));
+    let unready = future.map(|(_, name)| (Time::default(), name)).chain(past);
     let mut last: Option<Time> = None;
     for (since, name) in unready {
         let free = last.map(|last| times::plus_seconds(last, interval_seconds));

@@ -13,7 +13,7 @@ use crate::{
         tolerations::{self, NOT_READY, UNREACHABLE},
     },
     kind::metadata_of,
-    limits::{DEFAULT_EVICTION_TOLERATION_SECONDS, WRITES_PER_RECONCILE},
+    limits::{DEFAULT_EVICTION_TOLERATION_SECONDS, NEW_POD_STAY_SECONDS, WRITES_PER_RECONCILE},
     world::World,
 };
 
@@ -51,18 +51,7 @@ pub(super) fn evict(
     for (_, end) in until {
         outcome.requeue_at = times::earlier(outcome.requeue_at, Some(end));
     }
-    let over: Vec<&Pod> = over
-        .into_iter()
-        .take(WRITES_PER_RECONCILE)
-        .map(|(pod, _)| pod)
-        .collect();
-    // The pods' owners learn the reason before the pods end.
-    outcome.writes.extend(over.iter().filter_map(|pod| {
-        let mut pod = (*pod).clone();
-        pods::set_disrupted(&mut pod, "DeletionByTaintManager", DISRUPTION_MESSAGE, context.now)
-            .then(|| Write::UpdateStatus(Box::new(pod)))
-    }));
-    for pod in over {
+    for (pod, _) in over.into_iter().take(WRITES_PER_RECONCILE) {
         let message = format!("Marking for deletion Pod {}", owners::key_of(pod));
         outcome.events.push(EventRecord::about(
             pod,
@@ -70,7 +59,12 @@ pub(super) fn evict(
             "TaintManagerEviction",
             message,
         ));
-        outcome.writes.push(Write::delete_any_version(pod));
+        outcome.writes.push(Write::Disrupt {
+            pod: owners::key_of(pod),
+            uid: owners::uid_of(pod).to_owned(),
+            reason: "DeletionByTaintManager",
+            message: DISRUPTION_MESSAGE.to_owned(),
+        });
     }
 }
 
@@ -85,11 +79,13 @@ fn stays_until(pod: &Pod, taints: &[&Taint], now: Time) -> Option<Time> {
         // The toleration starts when the taint was added, or when the pod was created if that was later. A creation
         // time in the future comes from before the clock was set back.
         let created = metadata_of(pod).creation_timestamp;
-        let since = times::later(
-            taint.time_added,
-            created.filter(|created| !times::is_after(*created, now)),
-        );
-        end = times::earlier(end, Some(times::plus_seconds(since.unwrap_or(now), seconds.max(0))));
+        // `kubectl taint` sets no time. This pass writes it.
+        let added = taint.time_added.or(Some(now));
+        let since = times::later(added, created.filter(|created| !times::is_after(*created, now)));
+        // The scheduler brings the replacement of such a pod to the same node.
+        let came_later = since != added && tolerations::any_tolerates(&pods::spec(pod).tolerations, taint);
+        let seconds = seconds.max(if came_later { NEW_POD_STAY_SECONDS } else { 0 });
+        end = times::earlier(end, Some(times::plus_seconds(since.unwrap_or(now), seconds)));
     }
     end
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use trireme_proto::api::{
     coordination::v1::{Lease, LeaseSpec},
-    core::v1::{Node, Pod, PodCondition, Taint, Toleration},
+    core::v1::{Node, Pod, PodCondition, PodSpec, PodTemplateSpec, Taint, Toleration},
     meta::v1::{MicroTime, Time},
 };
 
@@ -15,7 +15,7 @@ use crate::{
     kind::metadata_of,
     limits::{NODE_SILENCE_LIMIT_MS, NODE_TAKEOVER_GRACE_MS},
     object::ObjectKey,
-    testing::{at, harness::Harness, mk_deployment, mk_meta, mk_namespace, mk_node, mk_pod},
+    testing::{at, harness::Harness, mk_deployment, mk_job, mk_meta, mk_namespace, mk_node, mk_pod, mk_stateful_set},
     world::{Mutation, World},
 };
 
@@ -420,6 +420,7 @@ fn a_living_agent_ends_the_pods_of_its_deleted_node() {
     let mut world = World::new();
     let mut pod = mk_pod("default", "web");
     pod.spec.get_or_insert_default().node_name = "node-0".to_owned();
+    pod.status.get_or_insert_default().phase = "Running".to_owned();
     world.apply(Mutation::Put(Arc::new(pod)), 1);
     let graces = |world: &World| -> Vec<Option<i64>> {
         let context = Context {
@@ -611,4 +612,112 @@ fn only_what_decides_about_a_pod_is_news_of_it() {
         });
     });
     assert!(!looks_same(&pod, &ready));
+}
+
+#[test]
+fn a_pod_that_takes_no_write_keeps_no_pod_on_a_lost_node() {
+    let mut harness = Harness::new(3, 2);
+    harness.create(mk_deployment("default", "web", 6));
+    harness.settle();
+    let full = harness.store.pods_on_node("node-1").next().map(owners::key_of);
+    harness.full.insert(full.unwrap(), 0);
+    harness.alive.remove("node-1");
+    harness.pass_seconds(60);
+    assert_eq!(pods_on(&harness, "node-1"), 0);
+    harness.delete::<Node>("", "node-1", None);
+    harness.settle();
+    assert_eq!(harness.store.pods_on_node("node-1").count(), 0);
+}
+
+/// kubernetes/kubernetes#117520: owners replace pods that their node does not keep, without end.
+#[test]
+fn pods_that_cannot_stay_are_replaced_slowly() {
+    let tolerant = |spec: &mut PodSpec| {
+        spec.tolerations = vec![Toleration {
+            operator: "Exists".into(),
+            effect: "NoExecute".into(),
+            toleration_seconds: Some(0),
+            ..Toleration::default()
+        }];
+    };
+    let named = |spec: &mut PodSpec| spec.node_name = "node-0".into();
+    let misspelt = |spec: &mut PodSpec| spec.node_name = "node-x".into();
+    type Edit = fn(&mut PodSpec);
+    let cases: [(Edit, usize); 3] = [(tolerant, 3 * 4), (named, 0), (misspelt, 3 * 4)];
+    for (case, (change, expected)) in cases.into_iter().enumerate() {
+        let mut harness = Harness::new(1, 1);
+        harness.change::<Node>("", "node-0", |node| {
+            node.spec.get_or_insert_default().taints.push(Taint {
+                key: "special".into(),
+                effect: "NoExecute".into(),
+                ..Taint::default()
+            });
+        });
+        harness.pass_seconds(30);
+        let apply = |template: &mut Option<PodTemplateSpec>| change(template.as_mut().unwrap().spec.as_mut().unwrap());
+        let mut deployment = mk_deployment("default", "web", 1);
+        apply(&mut deployment.spec.as_mut().unwrap().template);
+        harness.create(deployment);
+        let mut set = mk_stateful_set("default", "db", 1);
+        apply(&mut set.spec.as_mut().unwrap().template);
+        harness.create(set);
+        let mut job = mk_job("default", "once", 1);
+        apply(&mut job.spec.as_mut().unwrap().template);
+        harness.create(job);
+        harness.settle_within(1_000);
+        harness.pass_seconds(35);
+        let created = harness.created.get("pods").copied().unwrap_or(0);
+        assert!(
+            (expected.min(3)..=expected).contains(&created),
+            "case {case}: {created}"
+        );
+    }
+}
+
+#[test]
+fn a_taint_without_a_time_is_tolerated_from_now_on() {
+    let mut harness = Harness::new(1, 1);
+    let mut pod = mk_pod("default", "old");
+    pod.spec.as_mut().unwrap().tolerations = vec![Toleration {
+        operator: "Exists".into(),
+        effect: "NoExecute".into(),
+        toleration_seconds: Some(20),
+        ..Toleration::default()
+    }];
+    harness.create(pod);
+    harness.pass_seconds(60);
+    harness.change::<Node>("", "node-0", |node| {
+        node.spec.get_or_insert_default().taints.push(Taint {
+            key: "maintenance".into(),
+            effect: "NoExecute".into(),
+            ..Taint::default()
+        });
+    });
+    harness.pass_seconds(19);
+    assert_eq!(pods_on(&harness, "node-0"), 1);
+    harness.pass_seconds(3);
+    assert_eq!(pods_on(&harness, "node-0"), 0);
+}
+
+#[test]
+fn failed_zones_keep_their_pods_if_most_nodes_are_silent() {
+    let mut harness = Harness::new(6, 8);
+    for index in 0..6 {
+        harness.change::<Node>("", &format!("node-{index}"), |node| {
+            let labels = &mut node.metadata.get_or_insert_default().labels;
+            labels.insert("topology.kubernetes.io/zone".into(), format!("zone-{}", index / 2));
+        });
+    }
+    harness.create(mk_deployment("default", "web", 6));
+    harness.settle();
+    for index in 0..4 {
+        harness.alive.remove(&format!("node-{index}"));
+    }
+    harness.pass_seconds(90);
+    assert!(!harness.deleted.contains_key("pods"));
+    assert!(!harness.messages("EvictionPaused").is_empty());
+
+    harness.alive.extend(["node-2", "node-3"].map(str::to_owned));
+    harness.pass_seconds(60);
+    assert_eq!(pods_on(&harness, "node-0") + pods_on(&harness, "node-1"), 0);
 }

@@ -160,7 +160,7 @@ fn a_budget_of_some_pods_does_not_hold_up_others() {
         seed: 1,
     };
     let outcome = Rebalancing.reconcile(&world, &ObjectKey::new("", KEY), &context);
-    let moved: Vec<&str> = outcome.writes.iter().map(|write| write.target().2).collect();
+    let moved: Vec<String> = outcome.writes.iter().map(|write| write.target().2.name).collect();
     assert!(
         !moved.is_empty() && moved.iter().all(|name| name.starts_with("web-")),
         "{moved:?}"

@@ -35,7 +35,7 @@ pub(super) fn claim<'a, K: Replicas>(world: &'a World, owner: &'a K, closed: boo
     if closed {
         return claim;
     }
-    for pod in world.without_controller::<Pod>(&metadata_of(owner).namespace) {
+    for pod in world.orphaned_pods(&metadata_of(owner).namespace, owner.required_labels()) {
         if pods::is_active(pod) && owner.selects(&metadata_of(pod).labels) {
             outcome.writes.push(ownership::adopt(owner, pod));
             claim.add(pod);

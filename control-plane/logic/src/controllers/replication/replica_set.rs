@@ -27,6 +27,10 @@ impl Replicas for ReplicaSet {
         self.spec.as_ref()?.template.as_ref()
     }
 
+    fn required_labels(&self) -> Option<&BTreeMap<String, String>> {
+        Some(&self.spec.as_ref()?.selector.as_ref()?.match_labels)
+    }
+
     fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
         let selector = self.spec.as_ref().and_then(|spec| spec.selector.as_ref());
         selectors::selects(selector, labels)

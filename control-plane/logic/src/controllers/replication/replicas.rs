@@ -20,6 +20,8 @@ pub(crate) trait Replicas: Kind {
     /// True if the selector matches the labels. An empty selector matches nothing, so that a mistake cannot adopt every
     /// pod of a namespace.
     fn selects(&self, labels: &BTreeMap<String, String>) -> bool;
+    /// Returns labels that every selected pod has.
+    fn required_labels(&self) -> Option<&BTreeMap<String, String>>;
     /// Returns the counts in the status.
     fn counts(&self) -> Counts;
     /// Sets the counts in the status.

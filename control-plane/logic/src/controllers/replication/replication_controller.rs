@@ -26,6 +26,10 @@ impl Replicas for ReplicationController {
         self.spec.as_ref()?.template.as_ref()
     }
 
+    fn required_labels(&self) -> Option<&BTreeMap<String, String>> {
+        Some(&self.spec.as_ref()?.selector)
+    }
+
     fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
         let selector = self.spec.as_ref().map(|spec| &spec.selector);
         selector.is_some_and(|selector| !selector.is_empty() && selectors::contains(labels, selector))

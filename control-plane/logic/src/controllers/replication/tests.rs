@@ -363,6 +363,7 @@ fn a_refused_pod_is_told_and_taken_back() {
         let refusal = Refusal {
             action: Action::Create,
             info: &Pod::INFO,
+            namespace: "default".into(),
             name: name.into(),
             message: format!("pods {name:?} is forbidden: exceeded quota: small"),
         };

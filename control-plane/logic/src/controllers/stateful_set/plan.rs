@@ -20,7 +20,10 @@ use trireme_proto::{
 use super::{claims, identity, status};
 use crate::{
     controller::{Context, EventRecord, EventType, Outcome, Write},
-    controllers::revisions::{POD_REVISION, Revisions},
+    controllers::{
+        ownership::obstacle,
+        revisions::{POD_REVISION, Revisions},
+    },
     facts::{
         owners,
         pods::{self, Availability},
@@ -49,6 +52,8 @@ pub(super) struct Plan<'a> {
     deleted: BTreeMap<i64, &'a Pod>,
     events: Vec<EventRecord>,
     requeue_at: Option<Time>,
+    /// Reason why no pods are created.
+    obstacle: Option<String>,
 }
 
 impl<'a> Plan<'a> {
@@ -79,6 +84,7 @@ impl<'a> Plan<'a> {
             deleted: BTreeMap::new(),
             events: Vec::new(),
             requeue_at: None,
+            obstacle: None,
         }
     }
 
@@ -88,14 +94,20 @@ impl<'a> Plan<'a> {
             self.update();
         }
         self.tell_changes();
+        if let Some(message) = self.obstacle.take() {
+            self.tell(EventType::Warning, "FailedCreate", message);
+        }
         outcome.requeue_at = times::earlier(outcome.requeue_at, self.requeue_at);
         outcome.events.append(&mut self.events);
-        outcome.writes.append(&mut self.claims);
-        let created = std::mem::take(&mut self.created).into_iter();
-        outcome.writes.extend(created.map(|pod| Write::Create(Box::new(pod))));
+        // Creates come last: a quota may refuse them until the deletes have made room.
+        let owned = self.claims.extract_if(.., |write| !matches!(write, Write::Create(_)));
+        outcome.writes.extend(owned);
         outcome
             .writes
             .extend(self.deleted.values().rev().map(|pod| Write::delete(*pod)));
+        outcome.writes.append(&mut self.claims);
+        let created = std::mem::take(&mut self.created).into_iter();
+        outcome.writes.extend(created.map(|pod| Write::Create(Box::new(pod))));
         let pods: Vec<&Pod> = self.pods.values().copied().collect();
         let mut used: BTreeSet<&str> = pods.iter().map(|pod| revision_of(pod)).collect();
         used.insert(&self.current);
@@ -156,7 +168,7 @@ impl<'a> Plan<'a> {
                 }
                 Some(pod) => self.tend(ordinal, pod),
             };
-            if (self.is_ordered() && !is_settled) || self.is_full() {
+            if (self.is_ordered() && !is_settled) || self.is_full() || self.obstacle.is_some() {
                 return false;
             }
         }
@@ -183,7 +195,13 @@ impl<'a> Plan<'a> {
             return;
         };
         let pod = identity::new_pod(self.set, template, revision, ordinal);
-        self.created.push(pod);
+        match obstacle(self.world, template, self.now) {
+            Some((message, until)) => {
+                self.requeue_at = times::earlier(self.requeue_at, Some(until));
+                self.obstacle = Some(message);
+            }
+            None => self.created.push(pod),
+        }
     }
 
     fn create_claims(&mut self, ordinal: i64) {

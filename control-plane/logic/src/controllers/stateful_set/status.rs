@@ -53,10 +53,7 @@ pub(super) fn report(
     }
     // The update is complete.
     let wanted = spec.replicas.unwrap_or(1);
-    let rolls = spec
-        .update_strategy
-        .is_some_and(|strategy| strategy.r#type == "RollingUpdate");
-    if rolls && status.updated_replicas == wanted && status.ready_replicas == wanted && status.replicas == wanted {
+    if status.updated_replicas == wanted && status.ready_replicas == wanted && status.replicas == wanted {
         status.current_revision.clone_from(&status.update_revision);
         status.current_replicas = status.updated_replicas;
     }

@@ -206,6 +206,11 @@ fn on_delete_leaves_the_update_to_the_user() {
         images(&harness),
         expected.map(|(pod, image)| (pod.into(), image.into()))
     );
+    assert_ne!(status(&harness).current_revision, status(&harness).update_revision);
+    // The update is complete with the last pod: kubernetes/kubernetes#73492.
+    harness.delete::<Pod>("default", "web-1", None);
+    harness.settle();
+    assert_eq!(status(&harness).current_revision, status(&harness).update_revision);
 }
 
 #[test]
@@ -528,4 +533,18 @@ fn disturbances_change_nothing() {
         let interrupted = busy(seed, seed % 2 == 0, |harness| harness.stumbles = true);
         assert_eq!(end_of(&interrupted), expected, "interrupted, seed {seed}");
     }
+}
+
+/// kubernetes/kubernetes#112010 and #140858: a quota left the status behind, and kept surplus pods.
+#[test]
+fn refused_pods_stop_neither_the_status_nor_deletes() {
+    let mut harness = cluster(20, 0, parallel);
+    harness.pod_quota = 2;
+    change(&mut harness, |spec| spec.replicas = Some(5));
+    harness.pass_seconds(10);
+    let status = status(&harness);
+    assert_eq!((status.observed_generation, status.ready_replicas), (2, 2));
+    change(&mut harness, |spec| spec.ordinals.get_or_insert_default().start = 7);
+    harness.pass_seconds(300);
+    assert_eq!(names(&harness), ["web-7", "web-8"]);
 }

@@ -10,6 +10,7 @@ use trireme_proto::api::{
 use crate::{
     controllers::garbage_collector::{FOREGROUND, GarbageCollector, ORPHAN},
     kind::{Kind, metadata_of},
+    limits::OWNER_CIRCLE_OBJECTS,
     object::ObjectKey,
     testing::{harness::Harness, mk_deployment, mk_namespace},
     world::Mutation,
@@ -255,4 +256,25 @@ fn owners_of_each_other_do_not_wait_for_each_other() {
     harness.delete::<ConfigMap>("default", "a", None);
     harness.settle();
     assert!(names(&harness).is_empty());
+}
+
+#[test]
+fn a_circle_of_owners_is_reported_once_and_left_alone() {
+    for (size, events) in [(1, 1), (2, 1), (OWNER_CIRCLE_OBJECTS, 1), (OWNER_CIRCLE_OBJECTS + 1, 0)] {
+        let mut harness = Harness::with(vec![Box::new(GarbageCollector)], 9);
+        let circle: Vec<String> = (0..size).map(|index| format!("c{index}")).collect();
+        for name in &circle {
+            harness.create(config(name, vec![]));
+        }
+        for (dependent, owner) in circle.iter().zip(circle.iter().cycle().skip(1)) {
+            let owner = reference("v1", "ConfigMap", owner, &uid(&harness, owner));
+            harness.change::<ConfigMap>("default", dependent, |object| {
+                object.metadata.get_or_insert_default().owner_references = vec![owner];
+            });
+        }
+        let revision = harness.store.revision();
+        harness.settle();
+        assert_eq!(harness.messages("OwnerRefCircle").len(), events, "{size} objects");
+        assert_eq!(harness.store.revision(), revision);
+    }
 }

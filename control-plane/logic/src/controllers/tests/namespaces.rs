@@ -1,12 +1,16 @@
 //! Tests the deletion of namespaces, and their default objects.
 
+use serde_json::json;
 use trireme_proto::api::{
+    apiregistration::v1::ApiService,
     apps::v1::Deployment,
     core::v1::{ConfigMap, Namespace, Pod, ServiceAccount},
     meta::v1::ObjectMeta,
 };
 
 use crate::{
+    controller::Write,
+    controllers::namespace::sweeps,
     kind::metadata_of,
     testing::{harness::Harness, mk_deployment, mk_namespace, mk_service},
 };
@@ -75,6 +79,44 @@ fn a_finalizer_holds_the_namespace_and_is_named() {
     });
     harness.settle();
     assert_eq!(harness.list::<Namespace>().len(), 1);
+}
+
+fn aggregated_server(group: &str, namespace: &str) -> ApiService {
+    let spec = json!({
+        "group": group, "version": "v1", "groupPriorityMinimum": 1, "versionPriority": 1, "insecureSkipTLSVerify": true,
+        "service": {"namespace": namespace, "name": "api", "port": 443},
+    });
+    serde_json::from_value(json!({"metadata": {"name": format!("v1.{group}")}, "spec": spec})).unwrap()
+}
+
+#[test]
+fn a_namespace_waits_for_aggregated_servers_that_can_have_its_objects() {
+    for is_emptied in [true, false] {
+        let mut harness = Harness::new(0, 4);
+        harness.create(mk_namespace("team"));
+        harness.create(config("team", &[]));
+        harness.create(aggregated_server("fish.example.com", "default"));
+        harness.create(aggregated_server("own.example.com", "team"));
+        harness.create(aggregated_server("external.metrics.k8s.io", "default"));
+        harness.settle();
+        assert!(sweeps(&harness.store).is_empty());
+        harness.delete::<Namespace>("", "team", None);
+        harness.settle();
+        assert!(harness.store.list::<ConfigMap>("team").next().is_none());
+        let sweep = sweeps(&harness.store).pop().unwrap();
+        let groups: Vec<_> = sweep.servers.iter().map(|api| api.spec.group.as_str()).collect();
+        assert_eq!(groups, ["fish.example.com"]);
+        if is_emptied {
+            let Some(Write::UpdateStatus(told)) = sweep.tell(&[], harness.now) else {
+                panic!("the outcome is news");
+            };
+            harness.put(told);
+        } else {
+            harness.delete::<ApiService>("", "v1.fish.example.com", None);
+        }
+        harness.settle();
+        assert_eq!(harness.list::<Namespace>().len(), 1);
+    }
 }
 
 #[test]

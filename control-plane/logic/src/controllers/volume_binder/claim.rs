@@ -2,6 +2,7 @@
 
 use trireme_proto::api::{
     core::v1::{PersistentVolume, PersistentVolumeClaim},
+    meta::v1::Time,
     storage::v1::StorageClass,
 };
 
@@ -9,7 +10,7 @@ use crate::{
     admission::default_storage_class_of,
     controller::{EventRecord, EventType, Outcome, Write},
     facts::{
-        owners, pods,
+        conditions, owners, pods,
         storage::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE, YES},
     },
     kind::{Kind, metadata_of},
@@ -28,11 +29,16 @@ const PROVISIONER_ANNOTATIONS: [&str; 2] = [
     "volume.beta.kubernetes.io/storage-provisioner",
 ];
 
+/// Condition of a claim that cannot get a volume as the cluster is now. Kubernetes has only events for that.
+pub(super) const BINDING_FAILURE: &str = "BindingFailure";
+
 /// Brings one claim a step forward.
-pub(super) fn reconcile(world: &World, claim: &PersistentVolumeClaim) -> Outcome {
+pub(super) fn reconcile(world: &World, claim: &PersistentVolumeClaim, now: Time) -> Outcome {
     let mut pass = Pass {
         world,
         claim,
+        now,
+        failure: None,
         outcome: Outcome::default(),
     };
     if metadata_of(claim).annotations.contains_key(BIND_COMPLETED) {
@@ -46,6 +52,9 @@ pub(super) fn reconcile(world: &World, claim: &PersistentVolumeClaim) -> Outcome
 struct Pass<'w> {
     world: &'w World,
     claim: &'w PersistentVolumeClaim,
+    now: Time,
+    /// Reason and message of the condition, if the claim cannot get a volume.
+    failure: Option<(&'static str, String)>,
     outcome: Outcome,
 }
 
@@ -86,17 +95,25 @@ impl<'w> Pass<'w> {
         let waits = matching::waits_for_pod(class);
         let reserved = matching::reserved_volume(self.world, self.claim);
         let smallest = || matching::free_volumes_for(self.world, self.claim).into_iter().next();
+        let has_node = metadata_of(self.claim).annotations.contains_key(SELECTED_NODE);
+        let needs_node = waits && !has_node && class.and_then(|class| self.refusal_of(class)).is_none();
         match reserved.or_else(|| (!waits).then(smallest).flatten()) {
             Some(volume) => self.bind(volume),
             None if self.set_default_class() => {}
-            None if waits && !metadata_of(self.claim).annotations.contains_key(SELECTED_NODE) => self.await_pod(),
+            None if needs_node => self.await_pod(),
             None => self.await_provisioner(class),
         }
+    }
+
+    /// Returns the reason why our own provisioner cannot make the volume on any node.
+    fn refusal_of(&self, class: &StorageClass) -> Option<&'static str> {
+        local_path::refusal(self.claim, class).filter(|_| class.provisioner == local_path::PROVISIONER)
     }
 
     /// Binds the volume that a user chose.
     fn take(&mut self, name: &str) {
         let Some(volume) = self.world.get::<PersistentVolume>(&ObjectKey::new("", name)) else {
+            self.fail(EventType::Normal, "FailedBinding", format!("volume {name:?} not found"));
             return self.set_status("Pending", None);
         };
         let is_free = storage::volume_spec(volume).claim_ref.is_none();
@@ -112,7 +129,7 @@ impl<'w> Pass<'w> {
                 format!("volume {name:?} already bound to a different claim."),
             ),
         };
-        self.tell(EventType::Warning, problem.0, problem.1);
+        self.fail(EventType::Warning, problem.0, problem.1);
         self.set_status("Pending", None);
     }
 
@@ -185,18 +202,23 @@ impl<'w> Pass<'w> {
         match class {
             None if name.is_empty() => {
                 let message = "no persistent volumes available for this claim and no storage class is set";
-                self.tell(EventType::Normal, "FailedBinding", message.to_owned());
+                self.fail(EventType::Normal, "FailedBinding", message.to_owned());
             }
             None => {
                 let message = format!("storageclass.storage.k8s.io {name:?} not found");
-                self.tell(EventType::Warning, "ProvisioningFailed", message);
+                self.fail(EventType::Warning, "ProvisioningFailed", message);
             }
             // It is one of our controllers, which needs no annotation. Without one, a copy of the original provisioner
             // leaves the claim alone.
-            Some(class) if class.provisioner == local_path::PROVISIONER => {}
+            Some(class) if class.provisioner == local_path::PROVISIONER => {
+                if let Some(why) = self.refusal_of(class) {
+                    let message = format!("failed to provision volume with StorageClass {name:?}: {why}");
+                    self.fail(EventType::Warning, "ProvisioningFailed", message);
+                }
+            }
             Some(class) if class.provisioner == NO_PROVISIONER => {
                 let message = format!("no volume plugin matched name: {NO_PROVISIONER}");
-                self.tell(EventType::Warning, "ProvisioningFailed", message);
+                self.fail(EventType::Warning, "ProvisioningFailed", message);
             }
             Some(class) => {
                 let annotations = &metadata_of(self.claim).annotations;
@@ -215,11 +237,20 @@ impl<'w> Pass<'w> {
         self.set_status("Pending", None);
     }
 
+    /// Notes why the claim cannot get a volume, for its status. Emits an event if that is new.
+    fn fail(&mut self, event_type: EventType, reason: &'static str, message: String) {
+        let status = self.claim.status.as_ref();
+        let known = status.and_then(|status| conditions::find(&status.conditions, BINDING_FAILURE));
+        if known.is_none_or(|known| known.message != message) {
+            self.tell(event_type, reason, message.clone());
+        }
+        self.failure = Some((reason, message));
+    }
+
     fn lose(&mut self, reason: &str, message: &str) {
         self.set_status("Lost", None);
         // Tell it once.
-        let was_lost = self.claim.status.as_ref().is_some_and(|status| status.phase == "Lost");
-        if !was_lost {
+        if !storage::is_lost(self.claim) {
             self.tell(EventType::Warning, reason, message.to_owned());
         }
     }
@@ -244,6 +275,17 @@ impl<'w> Pass<'w> {
         let status = claim.status.get_or_insert_default();
         let becomes_bound = status.phase != phase;
         phase.clone_into(&mut status.phase);
+        match &self.failure {
+            Some((reason, message)) => conditions::set(
+                &mut status.conditions,
+                BINDING_FAILURE,
+                "True",
+                reason,
+                message,
+                self.now,
+            ),
+            None => conditions::remove(&mut status.conditions, BINDING_FAILURE),
+        };
         match volume.map(storage::volume_spec) {
             None => {
                 status.access_modes.clear();

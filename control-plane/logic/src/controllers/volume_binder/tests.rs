@@ -9,12 +9,15 @@ use trireme_proto::{
     json::decode_value,
 };
 
+use super::claim::BINDING_FAILURE;
 use crate::{
+    controllers::garbage_collector::FOREGROUND,
     facts::{
-        pods,
+        conditions, pods,
         storage::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER, LOCAL_VOLUME_NODE, PROVISIONED_BY, SELECTED_NODE},
     },
     kind::{Kind, metadata_of},
+    object::ObjectKey,
     storage::local_path,
     testing::{harness::Harness, mk_pod},
 };
@@ -195,6 +198,42 @@ fn what_local_path_cannot_make_is_said() {
 }
 
 #[test]
+fn a_claim_that_cannot_get_a_volume_says_so_once() {
+    let failure = |harness: &Harness| {
+        let status = harness
+            .get::<PersistentVolumeClaim>("default", "data")
+            .status
+            .as_ref()?;
+        conditions::find(&status.conditions, BINDING_FAILURE).map(|condition| condition.reason.clone())
+    };
+    let shared = json!({"storageClassName": local_path::CLASS, "accessModes": ["ReadWriteMany"]});
+    for (spec, reason) in [
+        (json!({}), "FailedBinding"),
+        (json!({"volumeName": "late"}), "FailedBinding"),
+        (json!({"storageClassName": "absent"}), "ProvisioningFailed"),
+        (shared, "ProvisioningFailed"),
+    ] {
+        let mut harness = with_local_path(0, 1);
+        harness.create(claim("data", &spec));
+        harness.settle();
+        let told = harness.get::<PersistentVolumeClaim>("default", "data").clone();
+        harness.full_pass();
+        harness.settle();
+        assert_eq!(failure(&harness).as_deref(), Some(reason), "{spec}");
+        assert_eq!(harness.messages(reason).len(), 1, "{spec}");
+        assert_eq!(harness.get::<PersistentVolumeClaim>("default", "data"), &told);
+
+        let reserved = json!({"claimRef": {"namespace": "default", "name": "data"}});
+        harness.create(volume("late", "5Gi", &reserved));
+        harness.settle();
+        assert_eq!(
+            (state_of(&harness, "data").0.as_str(), failure(&harness)),
+            ("Bound", None)
+        );
+    }
+}
+
+#[test]
 fn a_claim_takes_the_smallest_volume_that_fits() {
     let mut harness = Harness::new(0, 1);
     for (name, size, spec) in [
@@ -286,6 +325,9 @@ fn released_volumes_are_kept_or_fail_and_lost_ones_are_missed() {
         harness.messages("ClaimLost"),
         ["Bound claim has lost its PersistentVolume. Data on the volume is lost!"]
     );
+    harness.create(volume("lost", "5Gi", &json!({})));
+    harness.settle();
+    assert_eq!(state_of(&harness, "lost").0, "Bound", "its volume was restored");
 }
 
 #[test]
@@ -360,6 +402,17 @@ fn ephemeral_claims_live_as_long_as_their_pods() {
     let left = harness.list::<PersistentVolumeClaim>();
     assert_eq!(left.len(), 1, "{left:?}");
     assert!(harness.list::<PersistentVolume>().is_empty());
+
+    // A pod that is deleted in the foreground waits for its claim, which must not wait for the pod.
+    let mut last = with_cache("last");
+    last.metadata.as_mut().unwrap().finalizers.push(FOREGROUND.into());
+    harness.create(last);
+    harness.settle();
+    assert_eq!(state_of(&harness, "last-cache").0, "Bound");
+    harness.delete::<Pod>("default", "last", None);
+    harness.settle();
+    assert_eq!(harness.list::<Pod>().len(), 1);
+    assert_eq!(harness.list::<PersistentVolumeClaim>().len(), 1);
 }
 
 #[test]
@@ -384,6 +437,14 @@ fn a_claim_for_one_pod_has_one_pod() {
     harness.delete::<Pod>("default", if bound[0] { "a" } else { "b" }, Some(0));
     harness.settle();
     assert!(!node_of(&harness, waiting).is_empty());
+
+    // A pod of higher priority takes the claim over: kubernetes/kubernetes#103132.
+    let mut important = pod("important", "data");
+    important.spec.as_mut().unwrap().priority = Some(1);
+    harness.create(important);
+    harness.settle();
+    assert_eq!(harness.messages("Preempted").len(), 1);
+    assert!(!node_of(&harness, "important").is_empty());
 }
 
 #[test]
@@ -452,4 +513,46 @@ fn a_driver_that_reports_its_capacity_gets_no_claim_that_does_not_fit() {
     harness.pass_seconds(2);
     let claim = harness.get::<PersistentVolumeClaim>("default", "data");
     assert_eq!(metadata_of(claim).annotations[SELECTED_NODE], "node-1");
+}
+
+/// hashicorp/nomad#13017: a scheduler proposed a refused plan again and again, and placed nothing else.
+#[test]
+fn objects_that_take_no_write_hold_up_no_other_pod() {
+    let mut harness = with_local_path(1, 1);
+    harness.create(local_claim("a-claim"));
+    harness.create(local_claim("data"));
+    harness.settle();
+    for name in ["a-claim", "b-pod"] {
+        harness.full.insert(ObjectKey::new("default", name), 0);
+    }
+    harness.create(pod("a-pod", "a-claim"));
+    harness.create(mk_pod("default", "b-pod"));
+    harness.create(pod("web", "data"));
+    harness.settle_within(1_000);
+    harness.pass_seconds(60);
+    assert_eq!(node_of(&harness, "web"), "node-0");
+    assert_eq!(harness.full.values().collect::<Vec<_>>(), [&1, &1]);
+    assert_eq!(
+        harness.messages("FailedScheduling"),
+        ["default/a-claim is too large", "default/b-pod is too large"]
+    );
+
+    harness.full.clear();
+    harness.pass_seconds(300);
+    assert_eq!([node_of(&harness, "a-pod"), node_of(&harness, "b-pod")], ["node-0"; 2]);
+}
+
+/// rancher/local-path-provisioner#352: a clone was empty, without any error.
+#[test]
+fn local_path_makes_no_empty_clone() {
+    let mut harness = with_local_path(1, 1);
+    let source = json!({"kind": "PersistentVolumeClaim", "name": "data"});
+    harness.create(claim(
+        "copy",
+        &json!({"storageClassName": local_path::CLASS, "dataSource": source}),
+    ));
+    harness.create(pod("web", "copy"));
+    harness.settle();
+    assert_eq!(state_of(&harness, "copy").0, "Pending");
+    assert!(harness.messages("ProvisioningFailed")[0].contains("dataSource"));
 }

@@ -78,7 +78,7 @@ fn release(volume: &PersistentVolume) -> Outcome {
     outcome
 }
 
-/// Frees a volume whose claim is bound to another one. What a user reserved stays reserved.
+/// Frees a volume whose claim is bound to another one. A user's reservation stays.
 fn unbind(volume: &PersistentVolume) -> Outcome {
     let mut changed = volume.clone();
     let annotations = &mut changed.metadata.get_or_insert_default().annotations;

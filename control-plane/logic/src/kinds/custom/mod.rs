@@ -1,7 +1,7 @@
 //! Kinds that users define by CustomResourceDefinitions.
 //!
 //! Code holds kinds by `&'static` references. Therefore each distinct definition becomes static once, and stays in memory
-//! until the process ends. Which of these kinds a server serves is up to its [`Catalogue`](super::Catalogue).
+//! until the process ends. A server serves the kinds in its [`Catalogue`](super::Catalogue).
 
 mod body;
 pub(super) mod embedded;

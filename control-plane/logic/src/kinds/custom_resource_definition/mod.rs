@@ -83,13 +83,19 @@ impl Kind for CustomResourceDefinition {
         }
         let storage = storage_version(spec).map(|version| version.name.clone());
         let status = self.status.get_or_insert_default();
+        // The normal form omits empty names.
+        status.accepted_names.get_or_insert_default();
         if status.stored_versions.is_empty() {
             status.stored_versions.extend(storage);
         }
     }
 
     fn prepare_create(&mut self) {
-        self.status = Some(CustomResourceDefinitionStatus::default());
+        self.status = Some(CustomResourceDefinitionStatus {
+            // Python's client refuses a response whose names lack `kind` and `plural`.
+            accepted_names: Some(CustomResourceDefinitionNames::default()),
+            ..CustomResourceDefinitionStatus::default()
+        });
         remember_storage_version(self);
         first_generation(&mut self.metadata);
     }
@@ -174,7 +180,7 @@ fn remember_storage_version(definition: &mut CustomResourceDefinition) {
 }
 
 /// Returns the spec of a definition.
-pub fn spec_of(definition: &CustomResourceDefinition) -> &CustomResourceDefinitionSpec {
+pub(crate) fn spec_of(definition: &CustomResourceDefinition) -> &CustomResourceDefinitionSpec {
     static NONE: CustomResourceDefinitionSpec = CustomResourceDefinitionSpec {
         group: String::new(),
         names: None,
@@ -187,7 +193,7 @@ pub fn spec_of(definition: &CustomResourceDefinition) -> &CustomResourceDefiniti
 }
 
 /// Returns the names that a definition asks for.
-pub fn names_of(spec: &CustomResourceDefinitionSpec) -> &CustomResourceDefinitionNames {
+pub(crate) fn names_of(spec: &CustomResourceDefinitionSpec) -> &CustomResourceDefinitionNames {
     spec.names.as_ref().unwrap_or(&NO_NAMES)
 }
 

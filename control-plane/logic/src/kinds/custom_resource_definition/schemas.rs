@@ -12,7 +12,7 @@ use trireme_schema::{Columns, Options, ScalePaths, Schema, SelectableFields};
 
 use crate::{field_error::FieldErrors, kinds::custom::embedded};
 
-/// Validates all versions. What `old` has may stay. The path is that of the spec.
+/// Validates all versions. Faults that `old` already has may stay. The path is that of the spec.
 pub(super) fn validate(
     spec: &CustomResourceDefinitionSpec,
     old: Option<&CustomResourceDefinitionSpec>,

@@ -31,14 +31,14 @@ impl Kind for Event {
         subresources: &[],
         columns: &[
             column("Last Seen", "Time since it happened last."),
-            column("Type", "Whether it is as planned or something to look at."),
-            column("Reason", "What happened, in a word."),
-            column("Object", "What it happened to."),
+            column("Type", "Type of the event: Normal or Warning."),
+            column("Reason", "Reason for the event, in one word."),
+            column("Object", "Subject of the event."),
             wide("Subobject", "The part of the object, such as a container."),
-            wide("Source", "Who reports it."),
-            column("Message", "What happened, in a sentence."),
+            wide("Source", "Component that reports the event."),
+            column("Message", "Description of the event."),
             wide("First Seen", "Time since it happened first."),
-            wide("Count", "How often it happened.").of(CellType::IntegerInText),
+            wide("Count", "Number of occurrences.").of(CellType::IntegerInText),
             wide("Name", "The event's own name, which says little."),
         ],
         selectable_fields: &[
@@ -54,7 +54,8 @@ impl Kind for Event {
             "source",
             "type",
         ],
-        name_rule: NameRule::DnsSubdomain,
+        // An event is named after its object, which can be a role such as `system:viewer`.
+        name_rule: NameRule::PathSegment,
     };
 
     fn set_defaults(&mut self) {
@@ -64,26 +65,26 @@ impl Kind for Event {
 
     fn validate(&self, errors: &mut FieldErrors) {
         let involved = self.involved_object.clone().unwrap_or_default();
-        let namespace = &metadata_of(self).namespace;
-        // Events about cluster-scoped objects are in the namespace `default`.
-        let expected = if involved.namespace.is_empty() {
-            "default"
-        } else {
-            &involved.namespace
+        let namespace = metadata_of(self).namespace.as_str();
+        // Kubernetes has other rules for events of the newer form, which have this time.
+        let has_time = self.event_time.is_some_and(|time| !time.is_zero());
+        let is_in_place = match involved.namespace.as_str() {
+            "" => namespace == "default" || (has_time && namespace == "kube-system"),
+            own => has_time || namespace == own,
         };
-        if namespace != expected {
+        if !is_in_place {
             errors.field("involvedObject.namespace", |errors| {
                 errors.invalid(&involved.namespace, "does not match event.namespace");
             });
         }
-        if !self.r#type.is_empty() {
+        if has_time && !self.r#type.is_empty() {
             errors.field("type", |errors| one_of(&self.r#type, &["Normal", "Warning"], errors));
         }
         for (field, text, limit) in [
             ("reason", &self.reason, limits::EVENT_REASON_BYTES),
             ("message", &self.message, limits::EVENT_MESSAGE_BYTES),
         ] {
-            if text.len() > limit {
+            if has_time && text.len() > limit {
                 errors.field(field, |errors| errors.too_long(limit));
             }
         }

@@ -36,7 +36,7 @@ impl Kind for HorizontalPodAutoscaler {
         subresources: &["status"],
         columns: &[
             column("Reference", "The workload that is scaled."),
-            column("Targets", "What was measured, and what it should be."),
+            column("Targets", "Current and target values of the metrics."),
             column("MinPods", "The fewest pods."),
             column("MaxPods", "The most pods.").of(CellType::IntegerInText),
             column("Replicas", "Pods that there were when it last looked.").of(CellType::IntegerInText),

@@ -48,9 +48,9 @@ impl Kind for Job {
         namespaced: true,
         subresources: &["status"],
         columns: &[
-            column("Status", "What the job is doing, or how it ended."),
+            column("Status", "State or result of the job."),
             column("Completions", "Pods that succeeded, of those that must."),
-            column("Duration", "How long the job has taken."),
+            column("Duration", "Running time of the job."),
             AGE,
             CONTAINERS,
             IMAGES,

@@ -1,16 +1,19 @@
 //! Resource usage of nodes and pods, as Kubernetes' metrics server shows it: the kinds of `metrics.k8s.io`.
 //!
 //! Clients can only read these objects. They are not stored: the servers make them from the latest reports of the nodes.
+//! ComponentStatuses are served in the same way.
 
+mod component_status;
 mod node_metrics;
 mod pod_metrics;
 
-pub use self::{node_metrics::node_metrics, pod_metrics::pod_metrics};
+pub use self::{component_status::component_statuses, node_metrics::node_metrics, pod_metrics::pod_metrics};
 
 use std::collections::BTreeMap;
 
 use trireme_proto::{
     api::{
+        core::v1::ComponentStatus,
         meta::v1::{Duration, ObjectMeta, Quantity, Time},
         metrics::v1beta1::{NodeMetrics, PodMetrics},
     },
@@ -25,7 +28,11 @@ use crate::{
 };
 
 /// The kinds, in the order of discovery.
-pub static METRICS: &[&dyn KindOps] = &[&OpsOf::<NodeMetrics>::new(), &OpsOf::<PodMetrics>::new()];
+pub static METRICS: &[&dyn KindOps] = &[
+    &OpsOf::<NodeMetrics>::new(),
+    &OpsOf::<PodMetrics>::new(),
+    &OpsOf::<ComponentStatus>::new(),
+];
 
 const CPU: &str = "cpu";
 const MEMORY: &str = "memory";
@@ -45,7 +52,7 @@ pub fn metrics_by_resource(group: &str, version: &str, plural: &str) -> Option<&
     })
 }
 
-/// True for a kind of `metrics.k8s.io`.
+/// True for a kind of `metrics.k8s.io`, and for ComponentStatus.
 pub fn is_metrics(info: &KindInfo) -> bool {
     METRICS.iter().any(|ops| super::is_same(ops.info(), info))
 }
@@ -170,8 +177,8 @@ mod tests {
             let info = ops.info();
             assert!(is_metrics(info) && crate::kinds::by_kind(info.group, info.kind).is_none());
             assert_eq!(crate::discovery::verbs(info), ["get", "list"]);
-            for version in ["", "v1beta1"] {
-                let found = metrics_by_resource("metrics.k8s.io", version, info.plural).expect("is found");
+            for version in ["", info.version] {
+                let found = metrics_by_resource(info.group, version, info.plural).expect("is found");
                 assert_eq!(found.info().kind, info.kind);
             }
         }

@@ -50,11 +50,8 @@ impl Kind for Pod {
         ],
         columns: &[
             column("Ready", "Containers that are ready, of all."),
-            column("Status", "What the pod is doing, or what keeps it from it."),
-            column(
-                "Restarts",
-                "How often its containers were started again, and when last.",
-            ),
+            column("Status", "State of the pod, or the reason why it does not run."),
+            column("Restarts", "Number of container restarts, and time of the last one."),
             AGE,
             wide("IP", "The pod's address."),
             wide("Node", "The node that the pod is bound to."),
@@ -87,6 +84,9 @@ impl Kind for Pod {
 
     fn prepare_create(&mut self) {
         super::first_generation(&mut self.metadata);
+        if let (Some(metadata), Some(spec)) = (&self.metadata, &mut self.spec) {
+            pod_spec::copy_app_armor(&metadata.annotations, spec);
+        }
         // A negative grace period means the shortest one.
         if let Some(seconds) = self
             .spec

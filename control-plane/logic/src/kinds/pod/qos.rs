@@ -7,13 +7,19 @@ use trireme_proto::api::{core::v1::Pod, meta::v1::Quantity};
 use crate::validation::quantities::is_zero;
 
 /// Returns `Guaranteed` if the requests and limits of every container are set and equal for CPU and memory,
-/// `BestEffort` if no container has any, and else `Burstable`.
+/// `BestEffort` if no container has any, and else `Burstable`. Amounts for the whole pod take the place of its
+/// containers'.
 pub fn qos_class(pod: &Pod) -> &'static str {
     let Some(spec) = &pod.spec else { return "BestEffort" };
     let mut nothing = true;
     let mut guaranteed = true;
-    for container in spec.containers.iter().chain(&spec.init_containers) {
-        let resources = container.resources.clone().unwrap_or_default();
+    let of_containers = spec.containers.iter().chain(&spec.init_containers);
+    let counted: Vec<_> = match &spec.resources {
+        Some(own) if !own.requests.is_empty() || !own.limits.is_empty() => vec![Some(own)],
+        _ => of_containers.map(|container| container.resources.as_ref()).collect(),
+    };
+    for resources in counted {
+        let resources = resources.cloned().unwrap_or_default();
         for name in ["cpu", "memory"] {
             let request = given(&resources.requests, name);
             let limit = given(&resources.limits, name);

@@ -1,8 +1,8 @@
-//! Validates annotations with a meaning for pods.
+//! Annotations with a meaning for pods: their validation, and the fields that they stand for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trireme_proto::api::core::v1::PodSpec;
+use trireme_proto::api::core::v1::{AppArmorProfile, PodSpec};
 
 use super::mounts::has_backstep;
 use crate::{facts::pods::MIRROR, field_error::FieldErrors};
@@ -71,6 +71,33 @@ pub(crate) fn validate_changes(
             errors.index(key, |errors| errors.forbidden(format_args!("may not add {kind}")));
         }
     }
+}
+
+/// Gives containers without an AppArmor profile the one that an annotation names. Nodes read only the field.
+pub(crate) fn copy_app_armor(annotations: &BTreeMap<String, String>, spec: &mut PodSpec) {
+    if annotations.is_empty() || spec.os.as_ref().is_some_and(|os| os.name == "windows") {
+        return;
+    }
+    for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
+        let named = annotations.get(&format!("{APP_ARMOR_OF_CONTAINER}{}", container.name));
+        if let Some(profile) = named.map(String::as_str).and_then(app_armor_profile) {
+            let context = container.security_context.get_or_insert_default();
+            context.app_armor_profile.get_or_insert(profile);
+        }
+    }
+}
+
+/// Returns the profile that the value of an annotation names.
+fn app_armor_profile(value: &str) -> Option<AppArmorProfile> {
+    let (r#type, name) = match value {
+        "runtime/default" => ("RuntimeDefault", None),
+        "unconfined" => ("Unconfined", None),
+        other => ("Localhost", Some(other.strip_prefix("localhost/")?)),
+    };
+    Some(AppArmorProfile {
+        r#type: r#type.to_owned(),
+        localhost_profile: name.map(str::to_owned),
+    })
 }
 
 /// True for a number without plus sign and leading zeros.

@@ -21,7 +21,8 @@ mod validate_volume;
 pub(crate) mod warnings;
 
 pub(crate) use self::{
-    annotations::validate_changes as validate_annotation_changes, scheduling::node_selector as validate_node_selector,
+    annotations::{copy_app_armor, validate_changes as validate_annotation_changes},
+    scheduling::node_selector as validate_node_selector,
     validate_volume::host_path as validate_host_path,
 };
 pub(crate) use self::{

@@ -25,6 +25,28 @@ fn pods_begin_pending() {
 }
 
 #[test]
+fn annotations_for_app_armor_become_fields() {
+    for (value, expected) in [
+        ("localhost/web", json!({"type": "Localhost", "localhostProfile": "web"})),
+        ("runtime/default", json!({"type": "RuntimeDefault"})),
+        ("unconfined", json!({"type": "Unconfined"})),
+        ("", Value::Null),
+    ] {
+        let mut given = container(json!({}));
+        given["metadata"]["annotations"] = json!({"container.apparmor.security.beta.kubernetes.io/main": value});
+        let made = created(&given);
+        let context = &made["spec"]["containers"][0]["securityContext"];
+        assert_eq!(context["appArmorProfile"], expected, "{value}");
+    }
+}
+
+#[test]
+fn new_definitions_have_the_names_that_typed_clients_require() {
+    let made = created(&super::defaults::example("CustomResourceDefinition"));
+    assert_eq!(made["status"]["acceptedNames"], json!({"kind": "", "plural": ""}));
+}
+
+#[test]
 fn gated_pods_say_so() {
     let mut given = container(json!({}));
     given["spec"]["schedulingGates"] = json!([{"name": "example.com/wait"}]);
@@ -33,6 +55,18 @@ fn gated_pods_say_so() {
         (&condition["type"], &condition["status"], &condition["reason"]),
         (&json!("PodScheduled"), &json!("False"), &json!("SchedulingGated"))
     );
+}
+
+#[test]
+fn quality_of_service_of_a_whole_pod() {
+    for (of_pod, class) in [
+        (json!({"limits": {"cpu": "2", "memory": "1Gi"}}), "Guaranteed"),
+        (json!({}), "Burstable"),
+    ] {
+        let mut given = container(json!({"requests": {"cpu": "2"}}));
+        given["spec"]["resources"] = of_pod;
+        assert_eq!(created(&given)["status"]["qosClass"], class, "{given}");
+    }
 }
 
 #[test]

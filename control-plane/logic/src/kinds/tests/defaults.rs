@@ -864,6 +864,18 @@ fn strategies_without_a_rolling_update_get_none() {
 }
 
 #[test]
+fn stateful_sets_that_name_their_strategy_get_no_parameters() {
+    let mut given = example("StatefulSet");
+    given["spec"]["updateStrategy"] = json!({"type": "RollingUpdate"});
+    let mut set = object(&given);
+    set.set_defaults();
+    assert_eq!(
+        json_of(&*set)["spec"]["updateStrategy"],
+        json!({"type": "RollingUpdate"})
+    );
+}
+
+#[test]
 fn service_defaults() {
     let service =
         |spec: Value| json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"}, "spec": spec});

@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 use super::{complaints, pod};
 use crate::limits;
 
+const EVENT_TIME: &str = "2026-01-02T03:04:05.000006Z";
+
 pub(super) fn check(given: &Value, expected: &Expect) {
     expected.assert_eq(&complaints(given));
 }
@@ -87,6 +89,20 @@ fn metadata() {
 }
 
 #[test]
+fn events_that_kubernetes_accepts() {
+    for more in [
+        // Operators that use kopf report errors with this type.
+        json!({"type": "Error"}),
+        json!({"metadata": {"name": "system:viewer.17"}}),
+        json!({"message": "x".repeat(limits::EVENT_MESSAGE_BYTES + 1)}),
+        json!({"eventTime": EVENT_TIME, "involvedObject": {"namespace": "other"}}),
+        json!({"eventTime": EVENT_TIME, "metadata": {"namespace": "kube-system"}, "involvedObject": {"namespace": null}}),
+    ] {
+        assert_eq!(complaints(&example("Event", more.clone())), "", "{more}");
+    }
+}
+
+#[test]
 fn limits_of_size() {
     let text = |bytes: usize| "x".repeat(bytes);
     for (good, bad) in [
@@ -112,12 +128,24 @@ fn limits_of_size() {
             example("Secret", json!({"stringData": {"b": text(limits::DATA_SIZE_BYTES)}})),
         ),
         (
-            example("Event", json!({"message": text(limits::EVENT_MESSAGE_BYTES)})),
-            example("Event", json!({"message": text(limits::EVENT_MESSAGE_BYTES + 1)})),
+            example(
+                "Event",
+                json!({"eventTime": EVENT_TIME, "message": text(limits::EVENT_MESSAGE_BYTES)}),
+            ),
+            example(
+                "Event",
+                json!({"eventTime": EVENT_TIME, "message": text(limits::EVENT_MESSAGE_BYTES + 1)}),
+            ),
         ),
         (
-            example("Event", json!({"reason": text(limits::EVENT_REASON_BYTES)})),
-            example("Event", json!({"reason": text(limits::EVENT_REASON_BYTES + 1)})),
+            example(
+                "Event",
+                json!({"eventTime": EVENT_TIME, "reason": text(limits::EVENT_REASON_BYTES)}),
+            ),
+            example(
+                "Event",
+                json!({"eventTime": EVENT_TIME, "reason": text(limits::EVENT_REASON_BYTES + 1)}),
+            ),
         ),
         (
             example(
@@ -558,13 +586,9 @@ fn other_kinds() {
     "#]],
     );
     check(
-        &example(
-            "Event",
-            json!({"involvedObject": {"namespace": "other"}, "type": "Odd"}),
-        ),
+        &example("Event", json!({"involvedObject": {"namespace": "other"}})),
         &expect![[r#"
         involvedObject.namespace: Invalid value: "other": does not match event.namespace
-        type: Unsupported value: "Odd": supported values: "Normal", "Warning"
     "#]],
     );
     check(

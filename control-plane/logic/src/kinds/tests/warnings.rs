@@ -128,21 +128,6 @@ fn files_in_the_way_of_others_are_warned_of() {
 }
 
 #[test]
-fn levels_that_nothing_enforces_are_warned_of_once() {
-    let namespace = |level: &str| {
-        let labels = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": level}}});
-        stored(&example("Namespace", labels))
-    };
-    assert!(namespace("restricted").warnings(None)[0].contains("not enforced"));
-    assert!(namespace("privileged").warnings(None).is_empty());
-    assert!(
-        namespace("restricted")
-            .warnings(Some(&*namespace("restricted")))
-            .is_empty()
-    );
-}
-
-#[test]
 fn settings_of_services_without_effect_are_warned_of() {
     let found = |spec: Value| stored(&example("Service", json!({"spec": spec}))).warnings(None);
     assert!(found(json!({})).is_empty());

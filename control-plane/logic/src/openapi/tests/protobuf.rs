@@ -105,7 +105,7 @@ fn operations_keep_their_parameters() {
             _ => None,
         })
         .collect();
-    assert!(references.contains(&"#/parameters/fieldValidation"), "{references:?}");
+    assert_eq!(references, ["#/parameters/fieldManager", "#/parameters/force"]);
     let Some(parameters_item::Oneof::Parameter(in_path)) = &pods.parameters[0].oneof else {
         panic!("the namespace stands in the path");
     };

@@ -23,14 +23,14 @@ pub(crate) type Attachments = BTreeMap<String, BTreeSet<String>>;
 
 impl Filter for NodeVolumeLimits {
     fn check(&self, class: &Class<'_>, node: &NodeState<'_>, reasons: &mut Vec<FilterReason>) {
-        if are_too_many(class.world, node.name, class.volumes.attachments()) {
+        if are_too_many(class.world, node, class.volumes.attachments()) {
             reasons.push(FilterReason::TooManyVolumes);
         }
     }
 }
 
 /// True if a node cannot attach these volumes besides those of the pods that the world shows there.
-pub(in crate::scheduler) fn are_too_many(world: &World, node: &str, wanted: &Attachments) -> bool {
+pub(in crate::scheduler) fn are_too_many(world: &World, node: &NodeState<'_>, wanted: &Attachments) -> bool {
     if wanted.is_empty() {
         return false;
     }
@@ -42,7 +42,7 @@ pub(in crate::scheduler) fn are_too_many(world: &World, node: &str, wanted: &Att
         attached.extend(wanted);
         attached.len() > limit
     };
-    limits_of(world, node).into_iter().any(is_exceeded)
+    limits_of(world, node.name).into_iter().any(is_exceeded)
 }
 
 /// Adds the volume to those of its CSI driver. Other volumes have no limits.
@@ -65,8 +65,10 @@ fn limits_of<'w>(world: &'w World, node: &str) -> Vec<(&'w str, usize)> {
 }
 
 /// Returns the volumes of a driver that the node's pods use.
-fn attached<'w>(world: &'w World, node: &str, driver: &str) -> BTreeSet<&'w String> {
-    let running = world.pods_on_node(node).filter(|pod| !pods::is_finished(pod));
+fn attached<'w>(world: &'w World, node: &NodeState<'_>, driver: &str) -> BTreeSet<&'w String> {
+    let running = world
+        .pods_on_node(node.name)
+        .filter(|pod| !pods::is_finished(pod) && !node.is_absent(pod));
     let volumes = running.flat_map(|pod: &'w Pod| world.volumes_of_pod(pod));
     let handles = volumes.filter_map(|volume| {
         let (own_driver, handle) = handle_of(volume)?;

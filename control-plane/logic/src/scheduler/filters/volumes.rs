@@ -65,8 +65,8 @@ pub(crate) struct PodVolumes<'w> {
     waiting: Vec<WaitingClaim<'w>>,
     /// Claims that only this pod may use.
     exclusive: Vec<ObjectKey>,
-    /// True if another pod uses one of them.
-    is_in_use: bool,
+    /// Other pods that use one of them.
+    users: Vec<&'w Pod>,
 }
 
 #[derive(Debug)]
@@ -115,7 +115,7 @@ impl<'w> PodVolumes<'w> {
             let volume = &spec.volume_name;
             format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {volume:?}")
         };
-        if claim.status.as_ref().is_some_and(|status| status.phase == "Lost") {
+        if storage::is_lost(claim) {
             return Err(lost());
         }
         if owners::is_terminating(claim) {
@@ -127,8 +127,8 @@ impl<'w> PodVolumes<'w> {
             ));
         }
         if spec.access_modes.iter().any(|mode| mode == ONE_POD) {
-            let uses_it = |user: &Pod| pods::is_bound(user) && !pods::is_finished(user);
-            self.is_in_use |= world.pods_using_claim(&key).any(uses_it);
+            let uses_it = |user: &&Pod| pods::is_bound(user) && !pods::is_finished(user);
+            self.users.extend(world.pods_using_claim(&key).filter(uses_it));
             self.exclusive.push(key);
         }
         if storage::is_bound(claim) {
@@ -339,8 +339,8 @@ impl Filter for VolumeBinding {
 }
 
 impl Filter for VolumeRestrictions {
-    fn check(&self, class: &Class<'_>, _node: &NodeState<'_>, reasons: &mut Vec<FilterReason>) {
-        if class.volumes.is_in_use {
+    fn check(&self, class: &Class<'_>, node: &NodeState<'_>, reasons: &mut Vec<FilterReason>) {
+        if class.volumes.users.iter().any(|user| !node.is_absent(user)) {
             reasons.push(FilterReason::ClaimInUse);
         }
     }

@@ -46,7 +46,6 @@ pub(super) struct RunningTerms<'w> {
 pub(super) struct RunningTerm<'w> {
     /// One of the pods.
     pub(super) pod: &'w Pod,
-    /// The term.
     pub(super) term: &'w PodAffinityTerm,
     /// Effect on pods that match it.
     pub(super) effect: Effect,

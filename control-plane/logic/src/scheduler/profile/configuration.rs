@@ -1,6 +1,6 @@
 //! Reads profiles from a `KubeSchedulerConfiguration`, the format of kube-scheduler's own configuration.
 //!
-//! Supported are names of profiles, weights of scores, and the arguments of the plugins below. What would have no effect is
+//! Supported are names of profiles, weights of scores, and the arguments of the plugins below. A setting without effect is
 //! an error, except for settings of kube-scheduler's process.
 
 use serde::Deserialize;

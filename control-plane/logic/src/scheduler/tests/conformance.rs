@@ -325,4 +325,11 @@ fn a_node_gets_no_more_volumes_than_its_driver_can_attach() {
     let is_bound = |name: &str| pods::is_bound(world.get(&ObjectKey::new("default", name)).unwrap());
     assert_eq!(["p1", "p2", "p3", "p4"].map(is_bound), [true, true, true, false]);
     assert!(messages.contains(&"0/1 nodes are available: 1 node(s) exceed max volume count.".to_owned()));
+
+    // A pod of higher priority ends the fewest pods that free a volume.
+    let mut important = world.get::<Pod>(&ObjectKey::new("default", "p4")).unwrap().clone();
+    important.spec.as_mut().unwrap().priority = Some(1);
+    world.apply(Mutation::Put(Arc::new(important)), 100);
+    let decisions = schedule(&world, &options());
+    assert_eq!(decisions.preemptions[0].victims, [ObjectKey::new("default", "p3")]);
 }

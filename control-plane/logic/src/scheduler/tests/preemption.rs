@@ -4,7 +4,7 @@ use trireme_proto::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpe
 
 use super::*;
 use crate::{
-    limits::VICTIM_PATIENCE_SECONDS,
+    limits::{NODES_JUDGED_PER_VICTIM_SEARCH, PREEMPTION_CANDIDATES, VICTIM_PATIENCE_SECONDS},
     object::ObjectKey,
     testing::{harness::Harness, mk_meta},
 };
@@ -52,6 +52,66 @@ fn victims(nodes: &[&str], running: Vec<Pod>, budgets: Vec<PodDisruptionBudget>,
     let victims = decisions.preemptions.iter().flat_map(|preemption| &preemption.victims);
     let nominated = decisions.unschedulable[0].nominated_node.clone();
     (nominated, victims.map(|victim| victim.name.clone()).collect())
+}
+
+#[test]
+fn the_search_for_victims_counts_towards_the_limit_of_a_pass() {
+    let mut objects = vec![node("a", |_| {}), node("b", |_| {})];
+    objects.extend(["a", "b"].map(|name| boxed(asking(&format!("low-{name}"), name, "4", 0))));
+    objects.extend(["p", "q"].map(|name| boxed(asking(name, "", "4", 10))));
+    let limits = Limits {
+        nodes: NODES_JUDGED_PER_VICTIM_SEARCH,
+        ..Limits::default()
+    };
+    let mut scheduler = Scheduler {
+        limits,
+        ..Scheduler::default()
+    };
+    let world = world(objects);
+    let first = scheduler.pass(&world, &options(), 0);
+    assert_eq!((first.preemptions.len(), first.more), (1, true));
+    let second = scheduler.pass(&world, &options(), 0);
+    assert_eq!(second.preemptions.len(), 1);
+    assert_ne!(first.preemptions[0].node, second.preemptions[0].node);
+}
+
+#[test]
+fn pods_of_one_shape_share_the_search_for_victims() {
+    const PODS: usize = 20;
+    let names: Vec<String> = (0..PREEMPTION_CANDIDATES).map(|index| format!("n{index:03}")).collect();
+    let mut objects = Vec::new();
+    for (priority, name) in (0..).zip(names.iter().rev()) {
+        objects.extend([node(name, |_| {}), boxed(asking(name, name, "4", priority))]);
+    }
+    objects.extend((0..PODS).map(|index| boxed(asking(&format!("p{index}"), "", "4", 1_000))));
+    let mut scheduler = Scheduler::default();
+    let decisions = scheduler.pass(&world(objects), &options(), 0);
+    let chosen: Vec<&String> = decisions
+        .preemptions
+        .iter()
+        .map(|preemption| &preemption.node)
+        .collect();
+    let lowest: Vec<&String> = names.iter().rev().take(PODS).collect();
+    assert_eq!(chosen, lowest);
+    assert!(scheduler.shapes.judged() < 2 * names.len() * NODES_JUDGED_PER_VICTIM_SEARCH);
+}
+
+#[test]
+fn a_budget_that_a_pass_has_used_up_protects_its_other_pods() {
+    let mut objects = vec![boxed(budget("web", 1))];
+    for (name, app, priority) in [("a", "web", 0), ("b", "web", 0), ("c", "other", 5)] {
+        let mut running = asking(name, name, "4", priority);
+        running.metadata.as_mut().unwrap().labels = labels(&[("app", app)]);
+        objects.extend([node(name, |_| {}), boxed(running)]);
+    }
+    objects.extend(["p", "q"].map(|name| boxed(asking(name, "", "4", 10))));
+    let decisions = schedule(&world(objects), &options());
+    let chosen: Vec<&String> = decisions
+        .preemptions
+        .iter()
+        .map(|preemption| &preemption.node)
+        .collect();
+    assert_eq!(chosen, ["a", "c"]);
 }
 
 #[test]

@@ -1,7 +1,13 @@
 //! Tests what the scheduler keeps from pass to pass.
 
 use super::*;
-use crate::{controllers::names, limits::SHAPES, object::ObjectKey, scheduler::queue::Queue};
+use crate::{
+    controllers::names,
+    facts::conditions,
+    limits::{REPEATED_REFUSALS_PER_PASS, SHAPES},
+    object::ObjectKey,
+    scheduler::queue::Queue,
+};
 
 /// Changes a random node or pod.
 fn mutate(world: &mut World, random: u64, revision: i64) {
@@ -102,5 +108,24 @@ fn the_number_of_shapes_is_limited() {
         scheduler.queue = Queue::default();
         assert_eq!(scheduler.pass(&world, &options(), 0).unschedulable.len(), SHAPES + 1);
         assert_eq!(scheduler.shapes.len(), SHAPES);
+    }
+}
+
+#[test]
+fn a_pass_repeats_a_limited_number_of_refusals() {
+    let refused = |index: usize| {
+        pod(&format!("p{index}"), |pod| {
+            let (list, message) = (
+                &mut pod.status.as_mut().unwrap().conditions,
+                "no nodes available to schedule pods",
+            );
+            conditions::set(list, "PodScheduled", "False", "Unschedulable", message, at(0));
+        })
+    };
+    let world = world((0..=REPEATED_REFUSALS_PER_PASS).map(refused));
+    let mut scheduler = Scheduler::default();
+    for expected in [(REPEATED_REFUSALS_PER_PASS, true), (1, false)] {
+        let decisions = scheduler.pass(&world, &options(), 0);
+        assert_eq!((decisions.unschedulable.len(), decisions.more), expected);
     }
 }

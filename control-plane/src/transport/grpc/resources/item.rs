@@ -26,6 +26,16 @@ pub(super) struct ItemFormat {
     now: Time,
 }
 
+/// Returns an item that only names an object.
+pub(super) fn without_object(stored: &Stored) -> Item {
+    Item {
+        namespace: stored.key().namespace.clone(),
+        name: stored.key().name.clone(),
+        revision: stored.revision(),
+        ..Item::default()
+    }
+}
+
 impl ItemFormat {
     pub(super) fn new(encoding: i32, view: i32, now: Time) -> Result<Self, ApiError> {
         Ok(Self {

@@ -42,7 +42,7 @@ pub(super) async fn open(
         Action::Image(action) => {
             let permit = permit_for_images(&identity, &action)?;
             let node = open_images(nodes, registry.environment(), &permit, action).await?;
-            return Ok(splice(frames, node));
+            return Ok(splice(frames, node, permit.end(registry.environment().now())));
         }
         Action::Proxy(_) | Action::Document(_) => {
             return Err(ApiError::bad_request("requests are proxied over HTTP, at the subresource `proxy`").into());
@@ -66,7 +66,7 @@ pub(super) async fn open(
     let pod = PodOnNode::find(registry, &permit, part, &key).await?;
     review_connection(registry, &permit, &action).await?;
     let node = pod.open(nodes, registry.environment(), action).await?;
-    Ok(splice(frames, node))
+    Ok(splice(frames, node, permit.end(registry.environment().now())))
 }
 
 fn permit_for_images(identity: &Identity, action: &ImageAction) -> Result<RequestPermit, ApiError> {

@@ -6,10 +6,10 @@ use axum::{body::Body, response::Response};
 use http::{Method, StatusCode, header, request::Parts};
 use trireme_logic::kinds::AggregatedApi;
 
-use super::{headers, passed_on, take_over, verb_of};
+use super::{headers, passed_on, permitted_body::until, take_over, verb_of};
 use crate::{
     aggregation::AggregatedServers,
-    auth::{Identity, RawRequest, Verb, authorize_external},
+    auth::{Identity, PermissionEnd, RawRequest, Verb, authorize_external},
     handlers::unreachable,
     status::ApiError,
     transport::rest::{RestService, path::Place, query::Query},
@@ -40,8 +40,8 @@ impl RestService {
             resource: &place.resource,
             field_selector: query.get("fieldSelector"),
         };
-        authorize_external(&raw, self.registry.applied_revision()).await?;
-        pass_to_api_server(&self.aggregated, api, parts, std::mem::take(body)).await
+        let end = authorize_external(&raw, self.registry.applied_revision(), self.environment().now()).await?;
+        pass_to_api_server(&self.aggregated, api, parts, std::mem::take(body), end).await
     }
 }
 
@@ -63,6 +63,7 @@ pub(in crate::transport) async fn pass_to_api_server(
     api: &AggregatedApi,
     parts: &Parts,
     body: Body,
+    end: PermissionEnd,
 ) -> Result<Response, ApiError> {
     let user = Identity::of(&parts.extensions)?.user_info();
     if !api.is_available {
@@ -71,11 +72,11 @@ pub(in crate::transport) async fn pass_to_api_server(
             api.api_version()
         )));
     }
-    let request = passed_on(parts, parts.uri.path(), body)?;
+    let request = passed_on(parts, parts.uri.path(), until(body, &end))?;
     let mut response = servers.send(api, user, request).await.map_err(unreachable)?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let backend = hyper::upgrade::on(&mut response);
-        return take_over(parts, backend, response.map(|_| Body::empty()));
+        return take_over(parts, backend, response.map(|_| Body::empty()), end);
     }
     if response.status().is_redirection() && response.headers().contains_key(header::LOCATION) {
         // The client would send its credentials there.
@@ -85,7 +86,7 @@ pub(in crate::transport) async fn pass_to_api_server(
         return Ok(refused);
     }
     headers::clean_response(response.headers_mut());
-    Ok(response.map(Body::new))
+    Ok(response.map(|body| until(Body::new(body), &end)))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ mod headers;
 mod links;
 mod node;
 mod page;
+mod permitted_body;
 
 use axum::{body::Body, response::Response};
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header, request::Parts};
@@ -14,11 +15,11 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
 pub(in crate::transport) use self::aggregated::{api_server_for, pass_to_api_server};
-use self::links::Links;
+use self::{links::Links, permitted_body::until};
 use super::{RestService, path::ProxiedPath};
 use crate::{
     aggregation::exchange,
-    auth::{Identity, Peer, RawRequest, RequestPermit, Verb},
+    auth::{Identity, Peer, PermissionEnd, RawRequest, RequestPermit, Verb},
     handlers::{ProxyTarget, unreachable},
     status::ApiError,
     transport::{handover::Handover, headers::text},
@@ -39,7 +40,12 @@ impl RestService {
             resource: &path.resource,
             field_selector: "",
         };
-        let permit = RequestPermit::authorize_at(&raw, self.registry.applied_revision()).await?;
+        let revision = self.registry.applied_revision();
+        let permit = if node::reads_metrics(&parts.method, path) {
+            RequestPermit::authorize_node_metrics(&raw, revision).await?
+        } else {
+            RequestPermit::authorize_at(&raw, revision).await?
+        };
         let target = ProxyTarget::find(&self.registry, permit.request()).await?;
         let is_upgrade = headers::upgrade(&parts.headers).is_some();
         // Relative links of a page need a path that ends with a slash.
@@ -60,15 +66,19 @@ impl RestService {
         };
         let connection = target.connect(&*self.nodes, self.environment()).await?;
         let rest = if path.rest.is_empty() { "/" } else { path.rest };
-        let request = passed_on(parts, rest, std::mem::take(body))?;
+        let end = permit.end(self.environment().now());
+        let request = passed_on(parts, rest, until(std::mem::take(body), &end))?;
         let mut response = exchange(connection, request).await.map_err(unreachable)?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let backend = hyper::upgrade::on(&mut response);
-            return take_over(parts, backend, response.map(|_| Body::empty()));
+            return take_over(parts, backend, response.map(|_| Body::empty()), end);
         }
         headers::clean_response(response.headers_mut());
         headers::redirect_through(response.headers_mut(), &links);
-        Ok(page::with_links(response.map(Body::new), links))
+        Ok(page::with_links(
+            response.map(|body| until(Body::new(body), &end)),
+            links,
+        ))
     }
 }
 
@@ -112,12 +122,12 @@ fn passed_on(parts: &Parts, path: &str, body: Body) -> Result<Request<Body>, Api
 }
 
 /// Returns the target's answer that the protocol changes, and connects both sides afterwards.
-fn take_over(parts: &Parts, backend: OnUpgrade, response: Response) -> Result<Response, ApiError> {
+fn take_over(parts: &Parts, backend: OnUpgrade, response: Response, end: PermissionEnd) -> Result<Response, ApiError> {
     let extensions = &parts.extensions;
     let (Some(upgrade), Some(handover)) = (extensions.get::<OnUpgrade>(), extensions.get::<Handover>()) else {
         return Err(ApiError::bad_request("a change of the protocol needs HTTP/1.1"));
     };
-    handover.serve(upgrade.clone(), |mut client| async move {
+    handover.serve(upgrade.clone(), end, |mut client| async move {
         // Without a backend there is nothing to carry.
         if let Ok(backend) = backend.await {
             let _ = tokio::io::copy_bidirectional(&mut client, &mut TokioIo::new(backend)).await;

@@ -1,7 +1,7 @@
 //! Documents of a node that this server has: its pods, and their logs.
 
 use axum::{body::Body, response::Response};
-use http::{HeaderValue, header, request::Parts};
+use http::{HeaderValue, Method, header, request::Parts};
 use trireme_logic::{kind::Kind, object::ObjectKey};
 use trireme_proto::api::core::v1::Pod;
 
@@ -14,9 +14,24 @@ use crate::{
     transport::rest::{
         RestService,
         logs::{log_answer, log_pieces},
+        path::ProxiedPath,
         query::Query,
     },
 };
+
+/// Paths of an agent's pages of metrics.
+const METRICS_PAGES: [&str; 4] = [
+    "/metrics",
+    "/metrics/cadvisor",
+    "/metrics/kube-proxy",
+    "/metrics/resource",
+];
+
+/// Returns true for a request that reads a page of a node's metrics, and nothing else.
+pub(super) fn reads_metrics(method: &Method, path: &ProxiedPath<'_>) -> bool {
+    let is_node = path.resource.group.is_empty() && path.resource.resource == "nodes";
+    *method == Method::GET && is_node && METRICS_PAGES.contains(&path.rest)
+}
 
 impl RestService {
     /// Returns the kubelet's document at `path`; `None` if the node's agent must answer.

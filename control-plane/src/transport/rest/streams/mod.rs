@@ -27,7 +27,7 @@ use self::{
 };
 use super::{Asked, RestService, logs::LogPieces, query::Query};
 use crate::{
-    auth::{RawRequest, RequestPermit, Subresource, Verb},
+    auth::{PermissionEnd, RawRequest, RequestPermit, Subresource, Verb},
     handlers::{PodOnNode, PodPorts, review_connection},
     status::ApiError,
     transport::handover::{Handover, Taken},
@@ -40,7 +40,7 @@ impl RestService {
     /// Opens a stream into a pod, and takes over the connection for it.
     pub(super) async fn connect(&self, asked: &Asked<'_>) -> Result<Response, ApiError> {
         let info = asked.permit.request();
-        require_create(&asked.permit)?;
+        let end = permit_to_create(&asked.permit)?.end(self.environment().now());
         let offer = Offer::of(&asked.parts.headers)?;
         let pod = PodOnNode::find(&self.registry, &asked.permit, info.subresource(), info.key()).await?;
         let action = match info.subresource() {
@@ -62,11 +62,11 @@ impl RestService {
                     nodes: self.nodes.clone(),
                     environment: self.environment().clone(),
                 };
-                return forward_ports(asked, &offer, ports);
+                return forward_ports(asked, &offer, ports, end);
             }
         };
         review_connection(&self.registry, &asked.permit, &action).await?;
-        self.run_command(asked, &offer, &pod, action).await
+        self.run_command(asked, &offer, &pod, action, end).await
     }
 
     async fn run_command(
@@ -75,6 +75,7 @@ impl RestService {
         offer: &Offer,
         pod: &PodOnNode,
         action: Action,
+        end: PermissionEnd,
     ) -> Result<Response, ApiError> {
         // Refuse an unknown protocol before the command runs.
         match offer {
@@ -82,7 +83,8 @@ impl RestService {
                 let chosen = choose(protocols, ChannelProtocol::NAMES)?;
                 let protocol = ChannelProtocol::of(chosen);
                 let node = pod.open(&*self.nodes, self.environment(), action).await?;
-                take_over(asked, offer, chosen, move |connection| {
+                let node = node.until(end.clone());
+                take_over(asked, offer, chosen, end, move |connection| {
                     command::over_websocket(connection, protocol, node)
                 })
             }
@@ -91,7 +93,8 @@ impl RestService {
                 let version = SpdyVersion::of(chosen);
                 let streams = standard_streams(&asked.query);
                 let node = pod.open(&*self.nodes, self.environment(), action).await?;
-                take_over(asked, offer, chosen, move |connection| {
+                let node = node.until(end.clone());
+                take_over(asked, offer, chosen, end, move |connection| {
                     command::over_spdy(connection, version, streams, node)
                 })
             }
@@ -99,25 +102,25 @@ impl RestService {
     }
 }
 
-fn forward_ports(asked: &Asked<'_>, offer: &Offer, ports: PodPorts) -> Result<Response, ApiError> {
+fn forward_ports(asked: &Asked<'_>, offer: &Offer, ports: PodPorts, end: PermissionEnd) -> Result<Response, ApiError> {
     let ports = Arc::new(ports);
     match offer {
         Offer::WebSocket { protocols, .. } => {
             let chosen = choose(protocols, ChannelProtocol::NAMES_FOR_PORTS)?;
             if chosen == Some(PORTS_OVER_SPDY) {
-                return take_over(asked, offer, chosen, move |connection| {
+                return take_over(asked, offer, chosen, end, move |connection| {
                     ports::over_tunnel(connection, ports)
                 });
             }
             let protocol = ChannelProtocol::of(chosen);
             let wanted = ports::parse(asked.query.all("ports"))?;
-            take_over(asked, offer, chosen, move |connection| {
+            take_over(asked, offer, chosen, end, move |connection| {
                 ports::over_websocket(connection, protocol, ports, wanted)
             })
         }
         Offer::Spdy { protocols } => {
             let chosen = choose(protocols, &[PORT_FORWARD])?;
-            take_over(asked, offer, chosen, move |connection| {
+            take_over(asked, offer, chosen, end, move |connection| {
                 ports::over_spdy(connection, ports)
             })
         }
@@ -131,11 +134,16 @@ pub(super) fn websocket_offer(headers: &HeaderMap) -> Option<Offer> {
 }
 
 /// Sends a log as messages of a WebSocket.
-pub(super) fn send_log(asked: &Asked<'_>, offer: &Offer, pieces: LogPieces) -> Result<Response, ApiError> {
+pub(super) fn send_log(
+    asked: &Asked<'_>,
+    offer: &Offer,
+    pieces: LogPieces,
+    end: PermissionEnd,
+) -> Result<Response, ApiError> {
     let (Offer::WebSocket { protocols, .. } | Offer::Spdy { protocols }) = offer;
     let chosen = choose(protocols, LogProtocol::NAMES)?;
     let protocol = LogProtocol::of(chosen);
-    take_over(asked, offer, chosen, move |connection| {
+    take_over(asked, offer, chosen, end, move |connection| {
         log::over_websocket(connection, protocol, pieces)
     })
 }
@@ -145,6 +153,7 @@ fn take_over<F>(
     asked: &Asked<'_>,
     offer: &Offer,
     protocol: Option<&str>,
+    end: PermissionEnd,
     session: impl FnOnce(Taken) -> F + Send + 'static,
 ) -> Result<Response, ApiError>
 where
@@ -156,16 +165,16 @@ where
     };
     let mut response = Response::new(Body::empty());
     offer.accept(protocol, &mut response);
-    handover.serve(upgrade.clone(), session);
+    handover.serve(upgrade.clone(), end, session);
     Ok(response)
 }
 
 /// Refuses callers that may only read. As in Kubernetes since 1.35, a WebSocket request needs the permission to create, too,
 /// although its method is `GET`.
-fn require_create(permit: &RequestPermit) -> Result<(), ApiError> {
+fn permit_to_create(permit: &RequestPermit) -> Result<RequestPermit, ApiError> {
     let info = permit.request();
     if info.verb() == Verb::Create {
-        return Ok(());
+        return Ok(permit.clone());
     }
     let resource = ResourceRef {
         group: info.kind().group.to_owned(),
@@ -181,7 +190,7 @@ fn require_create(permit: &RequestPermit) -> Result<(), ApiError> {
         resource: &resource,
         field_selector: "",
     };
-    RequestPermit::authorize(&raw).map(drop)
+    RequestPermit::authorize(&raw)
 }
 
 fn standard_streams(query: &Query) -> StandardStreams {

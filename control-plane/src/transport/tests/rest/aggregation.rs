@@ -79,6 +79,24 @@ async fn tell(admin: &Http<'_>, status: &str) {
     tokio::time::timeout(PATIENCE, noticed).await.expect("it is noticed");
 }
 
+async fn a_watch_ends_with_its_permission(admin: &Http<'_>, ann: &Http<'_>) {
+    let rbac = "/apis/rbac.authorization.k8s.io/v1";
+    let rule = json!({"apiGroups": ["fish.example.com"], "resources": ["fish"], "verbs": ["watch"]});
+    let role = json!({"metadata": {"name": "fish"}, "rules": [rule]});
+    let binding = json!({
+        "metadata": {"name": "fish"}, "subjects": [{"kind": "User", "name": "ann"}],
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "fish"},
+    });
+    for (resource, object) in [("clusterroles", role), ("clusterrolebindings", binding)] {
+        admin.post(&format!("{rbac}/{resource}"), &object).await.good();
+    }
+    let watch = ann.open(Method::GET, &format!("{API}/fish?watch=1"), &[], "").await;
+    assert_eq!(watch.status(), StatusCode::OK);
+    admin.delete(&format!("{rbac}/clusterrolebindings/fish")).await.good();
+    let ended = tokio::time::timeout(PATIENCE, watch.into_body().collect()).await;
+    assert!(ended.is_ok(), "the watch goes on");
+}
+
 #[tokio::test]
 async fn requests_reach_the_server_of_their_group_with_the_callers_name() {
     let server = TestServer::start().await;
@@ -111,6 +129,17 @@ async fn requests_reach_the_server_of_their_group_with_the_callers_name() {
     let words = "fish.fish.example.com \"nemo\" is forbidden: User \"ann\" cannot get resource \"fish\" in API group \
                  \"fish.example.com\" in the namespace \"default\"";
     assert_status(&refused, StatusCode::FORBIDDEN, "Forbidden", words);
+    a_watch_ends_with_its_permission(&admin, &user).await;
+
+    let (mut cluster, _) = server.admin().cluster().await.expect("connected");
+    let request = ReadAuditRequest {
+        resource: "fish.fish.example.com".to_owned(),
+        verbs: vec!["create".to_owned()],
+        ..ReadAuditRequest::default()
+    };
+    let mut records = cluster.read_audit(request).await.expect("permitted").into_inner();
+    let records = records.message().await.expect("no error").expect("a message").records;
+    assert_eq!(records.len(), 1, "the audit log names the write");
 }
 
 #[tokio::test]

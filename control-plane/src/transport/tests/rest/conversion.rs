@@ -195,6 +195,71 @@ async fn a_dead_webhook_harms_only_other_versions_than_the_stored_one() {
     assert_eq!(admin.get(&format!("{NEWER}/a")).await.code, 404);
 }
 
+/// Waits until the condition about the webhook has a status, or is absent. Returns it.
+async fn availability(admin: &Http<'_>, status: Option<&str>) -> Value {
+    let reached = async {
+        loop {
+            let definition = admin.get(DEFINITION).await.good().json();
+            let conditions = definition["status"]["conditions"].as_array().expect("conditions");
+            let find = |name: &str| conditions.iter().find(|condition| condition["type"] == name);
+            assert_eq!(find("Established").expect("it stays")["status"], "True");
+            let found = find("ConversionWebhookAvailable").cloned().unwrap_or_default();
+            if found["status"].as_str() == status {
+                return found;
+            }
+        }
+    };
+    let reached = tokio::time::timeout(PATIENCE, reached).await;
+    reached.unwrap_or_else(|_| panic!("the condition did not become {status:?}"))
+}
+
+#[tokio::test]
+async fn a_condition_and_one_event_name_a_dead_webhook() {
+    let is_alive = Arc::new(AtomicBool::new(false));
+    let switch = is_alive.clone();
+    let router = Router::new().fallback(move |request: Received| {
+        let answers = switch.load(Ordering::SeqCst);
+        async move {
+            let converted = convert(request).await;
+            if answers {
+                converted
+            } else {
+                (StatusCode::SERVICE_UNAVAILABLE, "starting").into_response()
+            }
+        }
+    });
+    let (server, converter) = (TestServer::start().await, HttpsServer::start(router).await);
+    let admin = Http::admin(&server);
+    define(&admin, converter.client("/convert")).await;
+    admin.post(NEWER, &newer("a", "web")).await.good();
+
+    for _ in 0..5 {
+        assert_eq!(admin.get(OLDER).await.code, 500);
+    }
+    let failed = availability(&admin, Some("False")).await;
+    let message = failed["message"].as_str().expect("a message");
+    let url = format!("https://localhost:{}/convert", converter.port);
+    assert!(message.contains(&url) && message.contains("starting"), "{message}");
+    assert_eq!(admin.get(OLDER).await.code, 500);
+
+    is_alive.store(true, Ordering::SeqCst);
+    admin.get(OLDER).await.good();
+    availability(&admin, Some("True")).await;
+    // One task writes all of it, so the event was stored before the condition turned.
+    let events = admin.get("/api/v1/namespaces/default/events").await.good().json();
+    assert_eq!(events["items"].as_array().map(Vec::len), Some(1), "{events}");
+    let event = &events["items"][0];
+    assert_eq!(event["involvedObject"]["name"], "gates.example.com");
+    assert_eq!(
+        (&event["type"], &event["message"]),
+        (&json!("Warning"), &failed["message"])
+    );
+
+    let patch = json!({"spec": {"conversion": {"strategy": "None", "webhook": null}}}).to_string();
+    admin.send(Method::PATCH, DEFINITION, MERGE, patch).await.good();
+    availability(&admin, None).await;
+}
+
 /// Programs that migrate objects write each one back as they read it.
 #[tokio::test]
 async fn objects_in_an_older_version_are_stored_anew_with_their_next_write() {

@@ -58,7 +58,7 @@ pub(in crate::transport::tests) async fn serve_http(
             }
             let text = format!("{name}\n{head}\n\n{body}");
             say(format!(
-                "HTTP/1.1 200 OK\r\nX-From: pod\r\nConnection: close\r\n\r\n{text}"
+                "HTTP/1.1 200 OK\r\nX-From: pod\r\nSet-Cookie: own=2\r\nConnection: close\r\n\r\n{text}"
             ))
             .await;
         }
@@ -67,7 +67,7 @@ pub(in crate::transport::tests) async fn serve_http(
 }
 
 /// A server with the pod `web` on the node `n1`, and a service with a ready and a foreign address.
-pub(super) async fn server_with_service() -> TestServer {
+pub(in crate::transport::tests) async fn server_with_service() -> TestServer {
     let server = TestServer::start().await;
     let admin = Http::admin(&server);
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});

@@ -100,26 +100,33 @@ async fn unknown_and_repeated_fields_are_warned_about_or_refused() {
     );
 }
 
-/// Users get a warning for settings without effect, and not again with every other change.
+/// Users hear of pods that break a stricter standard, and not again with every other change.
 #[tokio::test]
-async fn what_has_no_effect_is_warned_about() {
+async fn a_stricter_namespace_warns_about_its_pods() {
     let server = TestServer::start().await;
     let admin = Http::admin(&server);
     let level =
         |level: &str| json!({"metadata": {"name": "a", "labels": {"pod-security.kubernetes.io/enforce": level}}});
-    let created = admin.post("/api/v1/namespaces", &level("restricted")).await.good();
-    assert!(created.header("warning").contains("not enforced"), "{created:?}");
+    let created = admin.post("/api/v1/namespaces", &level("baseline")).await.good();
+    assert_eq!(created.header("warning"), "");
+    for name in ["api", "web"] {
+        admin.post("/api/v1/namespaces/a/pods", &pod(name)).await.good();
+    }
     let target = "/api/v1/namespaces/a";
     for (patch, words) in [
+        (
+            level("restricted"),
+            "api (and 1 other pod): allowPrivilegeEscalation != false",
+        ),
         (json!({"metadata": {"labels": {"a": "b"}}}), ""),
-        (level("baseline"), "not enforced"),
+        (level("baseline"), ""),
     ] {
         let kind = "application/merge-patch+json";
         let changed = admin.send(Method::PATCH, target, kind, patch.to_string()).await.good();
-        let warning = changed.header("warning");
+        let warnings: Vec<_> = changed.headers.get_all("warning").iter().collect();
         assert!(
-            warning.contains(words) && warning.is_empty() == words.is_empty(),
-            "{warning}"
+            format!("{warnings:?}").contains(words) && warnings.is_empty() == words.is_empty(),
+            "{warnings:?}"
         );
     }
 }
@@ -551,4 +558,31 @@ async fn a_body_that_is_too_large_or_hostile_is_refused() {
         let refused = admin.send(Method::POST, MAPS, kind, body).await;
         assert_status(&refused, StatusCode::BAD_REQUEST, "BadRequest", "");
     }
+}
+
+#[tokio::test]
+async fn an_update_creates_objects_of_some_kinds() {
+    let server = TestServer::start().await;
+    let admin = Http::admin(&server);
+    let (kind, new) = ("application/json", json!({"metadata": {"name": "a"}}).to_string());
+    let lease = "/apis/coordination.k8s.io/v1/namespaces/default/leases/a";
+    let created = admin.send(Method::PUT, lease, kind, new.clone()).await;
+    assert_eq!(created.code, 201, "{}", created.text());
+    admin.delete(lease).await.good();
+    // A client that holds the deleted object does not bring it back.
+    let stale = admin.send(Method::PUT, lease, kind, created.json().to_string()).await;
+    assert_eq!(stale.code, 404, "{}", stale.text());
+    let config_map = "/api/v1/namespaces/default/configmaps/a";
+    assert_eq!(admin.send(Method::PUT, config_map, kind, new).await.code, 404);
+}
+
+#[tokio::test]
+async fn a_deleted_storage_driver_is_returned() {
+    let server = TestServer::start().await;
+    let admin = Http::admin(&server);
+    let drivers = "/apis/storage.k8s.io/v1/csidrivers";
+    let driver = json!({"metadata": {"name": "disks.example.com"}, "spec": {}});
+    assert_eq!(admin.post(drivers, &driver).await.code, 201);
+    let deleted = admin.delete(&format!("{drivers}/disks.example.com")).await.good();
+    assert_eq!(deleted.json()["kind"], "CSIDriver");
 }

@@ -64,7 +64,7 @@ fn restarts_count_as_failures() {
     assert_eq!(status(&harness).failed, 1);
 }
 
-/// Conformance: Job should terminate all pods when the deadline is exceeded.
+/// E2e: Job should terminate all pods when the deadline is exceeded.
 #[test]
 fn the_deadline_counts_while_the_job_runs() {
     let mut harness = cluster(4);
@@ -141,7 +141,9 @@ fn refused_pods_are_tried_again_one_at_a_time() {
     harness.settle();
     assert_eq!((harness.created["pods"], status(&harness).start_time), (1, Some(at(0))));
     assert_eq!(harness.messages("FailedCreate").len(), 1);
+    assert_eq!(conditions(&harness), pairs(&[("ReplicaFailure", "FailedCreate")]));
     harness.pod_quota = 1_000;
     harness.pass_seconds(10);
+    assert!(status(&harness).conditions.is_empty());
     assert_eq!(active(&harness).len(), 50);
 }

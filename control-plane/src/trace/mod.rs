@@ -1,12 +1,25 @@
 //! Spans of API requests and of the leader's work, with their durations.
 //!
-//! A span gathers its fields while the work proceeds, and logs them once when the work ends. The log filter enables the targets
+//! A span collects its fields while the work proceeds, and logs them once when the work ends. The log filter enables the targets
 //! [`REQUEST`] and [`LEADER`] at level `debug`. While they are off, which is the default, no field is computed.
+//! Independently of the log, a sample of the same spans can be exported.
 
-use std::{fmt::Display, future::Future, time::Duration};
+mod export;
+mod parent;
+
+use std::{fmt::Display, future::Future, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
-use tracing::{Level, Span, field};
+use tracing::{Instrument, Level, Span, field};
+
+pub(crate) use export::OpenSpan;
+pub use export::{FinishedSpan, SpanQueue};
+use parent::TraceParent;
+
+tokio::task_local! {
+    /// The sampled span that this task works for.
+    static SAMPLED: Arc<OpenSpan>;
+}
 
 /// Log target of API requests: the access log.
 pub(crate) const REQUEST: &str = trireme_store::request_id::LOG_TARGET;
@@ -18,11 +31,17 @@ pub(crate) struct TimedSpan {
     span: Span,
     start: Instant,
     is_request: bool,
+    sampled: Option<Arc<OpenSpan>>,
 }
 
 impl TimedSpan {
     /// Starts the span of a request. Code that serves the request adds the empty fields with [`record`] and [`timed`].
-    pub(crate) fn request(id: &str, method: &http::Method, path: &str) -> Self {
+    pub(crate) fn request(id: &str, method: &http::Method, path: &str, sampled: Option<Arc<OpenSpan>>) -> Self {
+        if let Some(sampled) = &sampled {
+            for (name, value) in [("id", id), ("method", method.as_str()), ("path", path)] {
+                sampled.set(name, value.to_owned());
+            }
+        }
         let span = tracing::debug_span!(
             target: REQUEST,
             "request",
@@ -39,9 +58,10 @@ impl TimedSpan {
             commit_ms = field::Empty,
             revision = field::Empty,
             code = field::Empty,
+            grpc_status = field::Empty,
             duration_ms = field::Empty,
         );
-        Self::start(span, true)
+        Self::start(span, true, sampled)
     }
 
     /// Starts the span of one reconcile of an object.
@@ -56,7 +76,12 @@ impl TimedSpan {
             revision = field::Empty,
             duration_ms = field::Empty,
         );
-        Self::start(span, false)
+        let sampled = OpenSpan::start("reconcile", || None);
+        if let Some(sampled) = &sampled {
+            sampled.set("controller", controller.to_owned());
+            sampled.set("key", key.to_string());
+        }
+        Self::start(span, false, sampled)
     }
 
     /// Starts the span of a pass of the scheduler.
@@ -69,14 +94,15 @@ impl TimedSpan {
             revision = field::Empty,
             duration_ms = field::Empty,
         );
-        Self::start(span, false)
+        Self::start(span, false, OpenSpan::start("scheduling_pass", || None))
     }
 
-    fn start(span: Span, is_request: bool) -> Self {
+    fn start(span: Span, is_request: bool, sampled: Option<Arc<OpenSpan>>) -> Self {
         Self {
             span,
             start: Instant::now(),
             is_request,
+            sampled,
         }
     }
 
@@ -84,6 +110,23 @@ impl TimedSpan {
     pub(crate) fn note_decision(&self) {
         if !self.span.is_disabled() {
             self.span.record("decision_ms", milliseconds(self.start.elapsed()));
+        }
+    }
+
+    /// Sets a field.
+    pub(crate) fn set<T: tracing::Value + Display + Copy>(&self, name: &'static str, value: T) {
+        self.span.record(name, value);
+        if let Some(sampled) = &self.sampled {
+            sampled.set(name, value.to_string());
+        }
+    }
+
+    /// Runs `work` in the span, so that [`record`] and [`timed`] add to it.
+    pub(crate) async fn run<T>(&self, work: impl Future<Output = T>) -> T {
+        let work = work.instrument(self.span.clone());
+        match &self.sampled {
+            Some(sampled) => SAMPLED.scope(sampled.clone(), work).await,
+            None => work.await,
         }
     }
 
@@ -95,6 +138,9 @@ impl TimedSpan {
 
 impl Drop for TimedSpan {
     fn drop(&mut self) {
+        if let Some(sampled) = &self.sampled {
+            sampled.finish();
+        }
         if self.span.is_disabled() {
             return;
         }
@@ -113,21 +159,46 @@ pub(crate) fn are_requests_traced() -> bool {
     tracing::enabled!(target: REQUEST, Level::DEBUG)
 }
 
-/// Sets a field of the current span. Without tracing, `value` is not called.
-pub(crate) fn record<T: Display>(name: &'static str, value: impl FnOnce() -> T) {
-    if is_on() {
-        Span::current().record(name, field::display(value()));
+/// Decides whether a request may be exported, by the sampling rate and by its header `traceparent`.
+pub(crate) fn sample_request(headers: &http::HeaderMap) -> Option<Arc<OpenSpan>> {
+    OpenSpan::start("request", || TraceParent::of(headers))
+}
+
+/// Follows the header `traceparent` of the current request if its caller is trusted. Otherwise any client could flood the collector.
+pub(crate) fn follow_parent_if(is_trusted: impl FnOnce() -> bool) {
+    if let Some(sampled) = sampled().filter(|_| is_trusted()) {
+        sampled.trust_parent();
     }
 }
 
-/// Runs `work`, and sets a field of the current span to its duration in milliseconds.
-pub(crate) async fn timed<T>(name: &'static str, work: impl Future<Output = T>) -> T {
-    if !is_on() {
-        return work.await;
+fn sampled() -> Option<Arc<OpenSpan>> {
+    SAMPLED.try_with(Arc::clone).ok()
+}
+
+/// Sets a field of the current span. Without tracing, `value` is not called.
+pub(crate) fn record<T: Display>(name: &'static str, value: impl FnOnce() -> T) {
+    let sampled = sampled();
+    if sampled.is_none() && !is_on() {
+        return;
     }
-    let start = Instant::now();
+    let value = value();
+    Span::current().record(name, field::display(&value));
+    if let Some(sampled) = sampled {
+        sampled.set(name, value.to_string());
+    }
+}
+
+/// Runs `work`, and sets a field of the current span to its duration in milliseconds. In an export, the work is a span of its own.
+pub(crate) async fn timed<T>(name: &'static str, work: impl Future<Output = T>) -> T {
+    let sampled = sampled().map(|sampled| (sampled.now(), sampled));
+    let start = is_on().then(Instant::now);
     let outcome = work.await;
-    Span::current().record(name, milliseconds(start.elapsed()));
+    if let Some(start) = start {
+        Span::current().record(name, milliseconds(start.elapsed()));
+    }
+    if let Some((start, sampled)) = sampled {
+        sampled.add_step(name.trim_end_matches("_ms"), start);
+    }
     outcome
 }
 

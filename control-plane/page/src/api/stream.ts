@@ -1,0 +1,64 @@
+// Reads the server's stream of frames, which feeds the overview, the maps and the search.
+
+import { ApiError, lines, send } from './http';
+import { STREAM_PATH, type Frame, type StreamQuery } from './protocol';
+import { connection } from './connection.svelte';
+import { oncePerFrame, resume, type Stop } from './resume';
+
+/** The server sends a frame at least every 10 s. A longer silence means that it is gone. */
+export const SILENCE_MAX_MS = 25_000;
+
+async function* frames(query: StreamQuery, signal: AbortSignal): AsyncGenerator<Frame> {
+  const pairs = Object.entries(query).flatMap(([name, value]) => [value ?? []].flat().map((each) => [name, each]));
+  const silence = new AbortController();
+  const watchdog = () => setTimeout(() => silence.abort(), SILENCE_MAX_MS);
+  let timer = watchdog();
+  try {
+    const path = `${STREAM_PATH}?${new URLSearchParams(pairs)}`;
+    for await (const batch of lines(await send(path, { signal: AbortSignal.any([signal, silence.signal]) }))) {
+      clearTimeout(timer);
+      timer = watchdog();
+      for (const line of batch) {
+        const frame: Frame = JSON.parse(line);
+        if (frame.end?.code === 401) connection.unauthorized();
+        if (frame.end) throw new ApiError(frame.end.code, frame.end.message);
+        yield frame;
+      }
+    }
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+/** Returns the present state, and closes the stream. */
+export async function firstFrame(query: StreamQuery, signal: AbortSignal): Promise<Frame> {
+  for await (const frame of frames(query, signal)) return frame;
+  throw new ApiError(0, 'The server closed the stream without an answer.');
+}
+
+export type Streamed = Partial<Frame> & { error?: ApiError };
+
+/** Calls `changed` with the newest value of each part, at most once a repaint. `each` sees every frame before that. */
+export function stream(query: StreamQuery, changed: (now: Streamed) => void, each?: (frame: Frame) => void): Stop {
+  let parts: Streamed = {};
+  let stopped = false;
+  const publish = oncePerFrame(() => stopped || changed(parts));
+  const stop = resume(
+    async (signal, connected) => {
+      for await (const frame of frames(query, signal)) {
+        connected();
+        each?.(frame);
+        parts = { ...parts, ...frame };
+        publish();
+      }
+    },
+    (error) => {
+      parts = { error };
+      publish();
+    },
+  );
+  return () => {
+    stopped = true;
+    stop();
+  };
+}

@@ -1,0 +1,30 @@
+// Writes an earlier state of an object like any other client, so permissions, admission and the audit log apply.
+
+import { ApiError, FIELD_MANAGER, MERGE_PATCH, request } from '../../api/http';
+import { collectionPath, objectPath, type Target } from '../../api/objects';
+import { WRITE_ATTEMPTS_MAX } from '../limits';
+import { chosen, isEqual, mergePatch, restorable, type Json } from './rules';
+
+const query = { fieldManager: FIELD_MANAGER };
+
+/** Changes an object from `seen` to `wanted`. Fails if a user has changed it meanwhile; a new status does not matter. */
+export async function revert(target: Target, seen: Json, wanted: Json) {
+  const patch = mergePatch(chosen(seen), chosen(wanted));
+  for (let attempt = 1; ; attempt++) {
+    const live = await request<Json>(objectPath(target));
+    if (live.metadata.uid !== seen.metadata.uid || !isEqual(chosen(live), chosen(seen))) {
+      throw new Error(`${target.name} was changed meanwhile. Cancel, and look at its history again.`);
+    }
+    const body = { ...patch, metadata: { ...patch.metadata, resourceVersion: live.metadata.resourceVersion } };
+    try {
+      return await request(objectPath(target), { method: 'PATCH', contentType: MERGE_PATCH, body, query });
+    } catch (error) {
+      if (!(error instanceof ApiError && error.code === 409) || attempt === WRITE_ATTEMPTS_MAX) throw error;
+    }
+  }
+}
+
+/** Creates a deleted object again. It gets a new uid, and no owner. */
+export function restore({ kind, namespace }: Target, old: Json) {
+  return request(collectionPath(kind, namespace), { method: 'POST', body: restorable(old), query });
+}

@@ -1,0 +1,8 @@
+// Entry point of the page.
+
+import { mount } from 'svelte';
+import './styles/tokens.css';
+import './styles/base.css';
+import App from './App.svelte';
+
+mount(App, { target: document.body });

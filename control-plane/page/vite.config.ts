@@ -1,0 +1,16 @@
+import { svelte } from '@sveltejs/vite-plugin-svelte';
+import { defineConfig } from 'vitest/config';
+
+export default defineConfig({
+  base: '/ui/',
+  plugins: [svelte()],
+  // No test waits for the clock. The limit only ends one that hangs, so it suits a loaded machine.
+  test: { testTimeout: 120_000 },
+  build: {
+    target: 'es2022',
+    // The content security policy forbids `data:` addresses and inline scripts.
+    assetsInlineLimit: 0,
+    modulePreload: { polyfill: false },
+    cssCodeSplit: false,
+  },
+});

@@ -1,0 +1,66 @@
+//! Proposes pod ranges for new nodes at a cost that does not grow with the cluster. The node's transaction decides.
+//!
+//! Ranges are given out in order. Nodes that join at the same time would all try the same one, so a server skips those that
+//! its other requests are trying.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use trireme_logic::{
+    network::claims::{self, Claim},
+    object::Object,
+};
+use trireme_proto::api::core::v1::Node;
+
+use super::{Registry, latest_revision};
+use crate::status::ApiError;
+
+/// Ranges that requests to this server are trying to store.
+#[derive(Debug, Default)]
+pub(super) struct OfferedRanges(Mutex<BTreeSet<Claim>>);
+
+/// Keeps ranges from other requests until it is dropped.
+pub(super) struct Offer<'a> {
+    all: &'a OfferedRanges,
+    own: BTreeSet<Claim>,
+}
+
+impl Registry {
+    /// Gives the next ranges to a new node that asks for none. Returns `None` for other objects, and if all claims must be
+    /// read to find free ranges.
+    pub(super) async fn offer_pod_ranges(&self, object: &mut dyn Object) -> Result<Option<Offer<'_>>, ApiError> {
+        let node = object.downcast_mut::<Node>();
+        let node = node.filter(|node| node.spec.as_ref().is_none_or(|spec| spec.pod_cidrs.is_empty()));
+        let (Some(node), Some(finder)) = (node, self.finder.get()) else {
+            return Ok(None);
+        };
+        // A range of another size has another key, so the transaction would not notice an overlap with it.
+        let revision = latest_revision(&*self.kv).await?;
+        let settings = self.network_settings().await?;
+        let Some(last) = finder.last_pod_ranges(&settings, revision).await else {
+            return Ok(None);
+        };
+        let all = &self.offered_ranges;
+        let mut offered = all.lock();
+        if !claims::give_next_pod_ranges(node, &settings, last.iter().chain(offered.iter())) {
+            return Ok(None);
+        }
+        let own = claims::claims_of(&*node);
+        offered.extend(&own);
+        Ok(Some(Offer { all, own }))
+    }
+}
+
+impl OfferedRanges {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<Claim>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Offer<'_> {
+    fn drop(&mut self) {
+        self.all.lock().retain(|claim| !self.own.contains(claim));
+    }
+}

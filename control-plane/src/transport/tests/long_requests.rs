@@ -1,0 +1,137 @@
+//! Tests that watches, logs, streams into pods and proxied requests end with the permission or the token that opened them.
+
+use http_body_util::BodyExt;
+use serde_json::{Value, json};
+use tokio::{net::TcpListener, time::timeout};
+use tokio_rustls::client::TlsStream;
+use trireme_proto::v1::{RotateTokenKeyRequest, StreamTarget};
+
+use super::{
+    access::connect,
+    attackers::{Caller, cluster, token_of},
+    *,
+};
+use crate::limits::USER_VALIDITY_DEFAULT;
+
+const PATIENCE: Duration = Duration::from_secs(20);
+const POD: &str = "/api/v1/namespaces/shop/pods/busy";
+const WATCH: &str = "GET /api/v1/namespaces/shop/pods?watch=1";
+const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/shop/rolebindings";
+const WEBSOCKET: &str = "connection: Upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
+                         sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
+const SPDY: &str = "connection: Upgrade\r\nupgrade: SPDY/3.1\r\n";
+
+fn ann() -> Profile {
+    Profile::user("ann", &[], USER_VALIDITY_DEFAULT).expect("a profile")
+}
+
+async fn as_admin(server: &TestServer, line: &str, body: &Value) {
+    let (code, answer) = Caller::certified(Profile::admin()).ask(server, line, body).await;
+    assert!(code < 300, "{line}: {answer}");
+}
+
+/// Takes the role `edit` from `ann`.
+async fn unbind_ann(server: &TestServer) {
+    as_admin(server, &format!("DELETE {BINDINGS}/edit"), &json!({})).await;
+}
+
+/// Sends a request of `ann` about the pod, and checks the code. Returns the connection after the response's headers.
+async fn open(server: &TestServer, target: &str, headers: &str, code: u16) -> TlsStream<TcpStream> {
+    let mut stream = connect(server, Some(&ann())).await;
+    let request = format!("GET {POD}{target} HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n");
+    stream.write_all(request.as_bytes()).await.expect("sent");
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(stream.read_u8().await.expect("a response"));
+    }
+    let head = String::from_utf8_lossy(&head);
+    assert!(head.starts_with(&format!("HTTP/1.1 {code} ")), "{target}: {head}");
+    stream
+}
+
+/// Serves the beginning of a response to one client, and never its end. Returns the port.
+async fn serve_endlessly(response: &'static str) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    tokio::spawn(async move {
+        let (mut connection, _) = listener.accept().await.expect("a client");
+        connection.read_u8().await.expect("a request");
+        connection.write_all(response.as_bytes()).await.expect("sent");
+        while connection.read_u8().await.is_ok() {}
+    });
+    port
+}
+
+#[tokio::test]
+async fn streams_end_with_their_permission() {
+    let server = cluster().await;
+    let spec = json!({"nodeName": "n1", "containers": [{"name": ENDLESS, "image": "web:1"}]});
+    let pod = json!({"metadata": {"name": "busy"}, "spec": spec});
+    as_admin(&server, "POST /api/v1/namespaces/shop/pods", &pod).await;
+    let download = serve_endlessly("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n").await;
+    let tunnel = serve_endlessly("HTTP/1.1 101 OK\r\nconnection: Upgrade\r\nupgrade: SPDY/3.1\r\n\r\n").await;
+    let (download, tunnel) = (format!(":{download}/proxy/"), format!(":{tunnel}/proxy/"));
+    let mut connections = Vec::new();
+    for (target, headers, code) in [
+        ("/exec?command=sh&stdin=1&stdout=1", WEBSOCKET, 101),
+        ("/attach?stdin=1&stdout=1", WEBSOCKET, 101),
+        ("/portforward?ports=80", WEBSOCKET, 101),
+        ("/portforward", SPDY, 101),
+        ("/log?follow=1", WEBSOCKET, 101),
+        ("/log?follow=1", "", 200),
+        (download.as_str(), "", 200),
+        (tunnel.as_str(), SPDY, 101),
+    ] {
+        connections.push((target, open(&server, target, headers, code).await));
+    }
+    let client = server.client(Some(&ann()));
+    let (mut resources, _) = client.resources().await.expect("connected");
+    let target = Frame::Target(StreamTarget {
+        namespace: "shop".to_owned(),
+        pod: "busy".to_owned(),
+        action: Some(Action::Port(PortAction { port: 80 })),
+    });
+    let (input, queue) = mpsc::channel(1);
+    input.send(StreamFrame { frame: Some(target) }).await.expect("sent");
+    let opened = resources.open_stream(ReceiverStream::new(queue)).await;
+    let frames = opened.expect("permitted").into_inner();
+
+    unbind_ann(&server).await;
+    for (target, mut connection) in connections {
+        let mut rest = Vec::new();
+        let ended = timeout(PATIENCE, connection.read_to_end(&mut rest)).await;
+        assert!(ended.is_ok(), "{target} goes on");
+        let rest = String::from_utf8_lossy(&rest);
+        assert!(!target.starts_with("/exec") || rest.contains("forbidden"), "{rest}");
+    }
+    let frames = timeout(PATIENCE, frames.collect::<Vec<_>>()).await.expect("an end");
+    assert!(format!("{frames:?}").contains("forbidden"), "{frames:?}");
+}
+
+#[tokio::test]
+async fn a_watch_as_another_user_ends_with_the_permission_to_impersonate() {
+    let server = cluster().await;
+    let line = format!("{WATCH} Impersonate-User: system:serviceaccount:shop:robot");
+    let watch = Caller::person("ann").send(&server, &line, &json!({})).await;
+    assert_eq!(watch.status(), 200);
+    unbind_ann(&server).await;
+    let ended = timeout(PATIENCE, watch.into_body().collect()).await;
+    assert!(ended.is_ok(), "the watch goes on");
+}
+
+#[tokio::test]
+async fn a_watch_ends_with_the_key_of_its_token() {
+    let server = cluster().await;
+    let robot = Caller::with_token(&token_of(&server, "shop", "robot", json!({})).await);
+    let watch = robot.send(&server, WATCH, &json!({})).await;
+    assert_eq!(watch.status(), 200);
+    let (mut cluster, _) = server.admin().cluster().await.expect("connected");
+    let request = RotateTokenKeyRequest { revoke_older: true };
+    cluster.rotate_token_key(request).await.expect("rotated");
+    let refused = async { while robot.ask(&server, WATCH, &json!({})).await.0 != 401 {} };
+    timeout(PATIENCE, refused).await.expect("the key is revoked");
+    // Each change of a binding brings the next check of tokens forward.
+    unbind_ann(&server).await;
+    let ended = timeout(PATIENCE, watch.into_body().collect()).await;
+    assert!(ended.is_ok(), "the watch goes on");
+}
