@@ -3,9 +3,10 @@
 //! The scheduler has judged most pods already. Others name their node themselves, or two schedulers chose the same room.
 
 use crate::pod::resources::{self, Amounts, MILLI_PER_UNIT, QosClass, is_critical};
-use crate::pod::spec::spec_of;
+use crate::pod::spec::{lasting_containers, spec_of};
 use crate::pod::{NodeFacts, resize};
 use crate::pressure::Condition;
+use crate::sysctls;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use trireme_proto::api::core::v1::{
@@ -15,6 +16,7 @@ use trireme_proto::api::core::v1::{
 const OPERATING_SYSTEM: &str = "linux";
 /// Resources with a fixed place in the order of the checks. Others follow by name.
 const FIRST_RESOURCES: [&str; 4] = ["pods", "cpu", "memory", "ephemeral-storage"];
+const HUGE_PAGES_PREFIX: &str = "hugepages-";
 const MEMORY_PRESSURE_TAINT: &str = "node.kubernetes.io/memory-pressure";
 
 /// Reason why the node refuses a pod.
@@ -55,6 +57,19 @@ pub(crate) fn refusal(
     if wants_strict_groups(spec) && !node.features.strict_groups {
         let message = "SupplementalGroupsPolicy=Strict is not supported in this node";
         return Some(refuse("SupplementalGroupsPolicyNotSupported", message.to_owned()));
+    }
+    let mut settings = spec.security_context.iter().flat_map(|security| &security.sysctls);
+    if let Some(setting) = settings.find(|setting| !sysctls::is_allowed(&setting.name, &node.unsafe_sysctls)) {
+        let message = format!(
+            "forbidden sysctl: {:?} not allowlisted; allow it with the agent's --allowed-unsafe-sysctls",
+            setting.name
+        );
+        return Some(refuse("SysctlForbidden", message));
+    }
+    let mut requests = resources::requests(spec).into_iter();
+    if let Some((name, _)) = requests.find(|(name, amount)| name.starts_with(HUGE_PAGES_PREFIX) && *amount > 0) {
+        let message = format!("Trireme's nodes offer no huge pages; remove {name} from the pod's resources");
+        return Some(refuse(format!("OutOf{name}"), message));
     }
     if let Some(refusal) = out_of_resources(spec, others, &node.allocatable) {
         return Some(refusal);
@@ -195,8 +210,7 @@ fn fulfils(requirement: &NodeSelectorRequirement, labels: &BTreeMap<String, Stri
 }
 
 fn host_ports(spec: &PodSpec) -> impl Iterator<Item = &ContainerPort> {
-    let containers = spec.containers.iter().chain(&spec.init_containers);
-    containers
+    lasting_containers(spec)
         .flat_map(|container| &container.ports)
         .filter(|port| port.host_port > 0)
 }
@@ -240,6 +254,7 @@ mod tests {
             labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
             features: crate::runtime::RuntimeFeatures::default(),
             user_ids: 0..0,
+            unsafe_sysctls: Vec::new(),
         }
     }
 
@@ -293,6 +308,8 @@ mod tests {
             (pod(&[]), vec![&small, &small, &small], "OutOfpods"),
             (pod(&[("example.com/gpu", "1")]), vec![&small], ""),
             (pod(&[("example.com/gpu", "2")]), vec![], "OutOfexample.com/gpu"),
+            (pod(&[("hugepages-2Mi", "4Mi")]), vec![], "OutOfhugepages-2Mi"),
+            (pod(&[("hugepages-2Mi", "0")]), vec![], ""),
             // Resources of the cluster are not the node's.
             (pod(&[("example.com/licence", "2")]), vec![], ""),
         ] {
@@ -398,6 +415,10 @@ mod tests {
         ] {
             assert_eq!(reason(&pod, &[&other], &[]), expected);
         }
+        // The scheduler does not count the ports of an init container either.
+        let ports = spec_of(&other).containers.clone();
+        let initializing = changed(|spec| spec.init_containers.clone_from(&ports));
+        assert_eq!(reason(&initializing, &[&other], &[]), "");
     }
 
     #[test]
@@ -426,5 +447,33 @@ mod tests {
             refused.message,
             "The node had condition: [MemoryPressure DiskPressure]. "
         );
+    }
+
+    /// Conformance: "Sysctls should not launch unsafe, but not explicitly enabled sysctls on the node".
+    #[test]
+    fn unsafe_kernel_settings_need_the_operators_word() {
+        let node = NodeFacts {
+            unsafe_sysctls: vec!["kernel.msg*".to_owned(), "net.core.somaxconn".to_owned()],
+            ..node()
+        };
+        for (name, is_allowed) in [
+            ("kernel.shm_rmid_forced", true),
+            ("kernel/shm_rmid_forced", true),
+            ("kernel.msgmax", true),
+            ("net.core.somaxconn", true),
+            ("net.core.somaxconn2", false),
+            ("kernel.shmmax", false),
+        ] {
+            let pod = changed(|spec| {
+                let settings = &mut spec.security_context.get_or_insert_default().sysctls;
+                settings.push(trireme_proto::api::core::v1::Sysctl {
+                    name: name.to_owned(),
+                    value: "1".to_owned(),
+                });
+            });
+            let refused = refusal(&pod, &[], &node, &BTreeSet::new());
+            let reason = refused.as_ref().map(|refused| &*refused.reason);
+            assert_eq!(reason, (!is_allowed).then_some("SysctlForbidden"), "{name}");
+        }
     }
 }

@@ -12,6 +12,8 @@ use crate::static_pods::StaticPods;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use trireme_client::Switcher;
 
 /// Runtime that runs the pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,8 +90,10 @@ pub struct AgentConfig {
     pub register_node: bool,
     /// Maximum number of pods.
     pub pods_max: u32,
-    /// Maximum number of processes of one pod, if it is limited.
+    /// Maximum number of processes of one pod; a part of the machine's if unset.
     pub pod_processes_max: Option<u32>,
+    /// Kernel settings that pods may change beside the safe ones. One that ends with `*` stands for all that begin so.
+    pub unsafe_sysctls: Vec<String>,
     /// Resources for the agent and the container runtime.
     pub kube_reserved: Reserved,
     /// Resources for the machine's other programs.
@@ -104,6 +108,8 @@ pub struct AgentConfig {
     pub ends_pods_on_stop: bool,
     /// Command that starts the process runtime's shims.
     pub shim: ShimCommand,
+    /// Takes the orders of upgrades. The agent ends when it is told to leave, and its pods keep running.
+    pub switcher: Arc<Switcher>,
 }
 
 impl AgentConfig {
@@ -129,6 +135,7 @@ impl AgentConfig {
             register_node: true,
             pods_max: limits::PODS_MAX_DEFAULT,
             pod_processes_max: None,
+            unsafe_sysctls: Vec::new(),
             kube_reserved: Reserved::default(),
             system_reserved: Reserved::default(),
             eviction_hard: EvictionThresholds::default(),
@@ -139,6 +146,7 @@ impl AgentConfig {
             shutdown_grace: ShutdownGrace::default(),
             ends_pods_on_stop: false,
             shim: ShimCommand::default(),
+            switcher: Arc::default(),
         }
     }
 
@@ -163,6 +171,11 @@ impl AgentConfig {
             (RuntimeChoice::Cri { .. }, None) => false,
             (_, Some(plugin)) => plugin == NetworkPlugin::Trireme,
         }
+    }
+
+    /// Returns the UDP port of the tunnel between nodes, if the agent connects the pods.
+    pub(crate) fn tunnel_port(&self) -> Option<u16> {
+        self.connects_pods().then_some(self.tunnel.port)
     }
 
     pub(crate) fn layout(&self) -> std::io::Result<Layout> {

@@ -1,5 +1,7 @@
 //! Runs one lifecycle hook of a container: a command, an HTTP request, or a sleep.
 
+use crate::limits;
+use crate::pod::containers::may_run;
 use crate::prober::{http, judge_command};
 use crate::runtime::Runtime;
 use std::net::IpAddr;
@@ -24,7 +26,7 @@ pub(crate) async fn run(
         }
         if let Some(sleep) = &handler.sleep {
             let pause = Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0));
-            tokio::time::sleep(pause).await;
+            let _ = tokio::time::timeout(pause, ended(runtime, container_id)).await;
             return Ok(());
         }
         // Kubernetes accepts TCP hooks for compatibility but does not run them.
@@ -33,5 +35,22 @@ pub(crate) async fn run(
     match tokio::time::timeout(patience, work).await {
         Ok(outcome) => outcome,
         Err(_) => Err(format!("not finished within {}s", patience.as_secs())),
+    }
+}
+
+/// Waits until a container has ended. Then nothing is left to sleep for.
+async fn ended(runtime: &dyn Runtime, container_id: &str) {
+    loop {
+        tokio::time::sleep(limits::RELIST_PERIOD).await;
+        let Ok(inventory) = runtime.inventory().await else {
+            continue;
+        };
+        if !inventory
+            .containers
+            .iter()
+            .any(|info| info.id == container_id && may_run(info))
+        {
+            return;
+        }
     }
 }

@@ -61,6 +61,8 @@ pub(crate) struct ContainerJournal {
     /// Runs below this number do not count: those of an init container in an earlier sandbox, and runs stopped because
     /// the image changed.
     pub(crate) floor: u32,
+    /// Latest run that the agent has stopped before its work was done: a probe had failed, or its sandbox was lost.
+    pub(crate) interrupted: Option<u32>,
     /// Number of consecutive short runs. Exponent of the back-off.
     pub(crate) short_runs: u32,
     /// Start of the latest run that was seen running.
@@ -112,6 +114,9 @@ pub(crate) struct EndedByNode {
     pub(crate) message: String,
     /// Maximum time between SIGTERM and SIGKILL, in seconds. `None` for a pod that was refused before its start.
     pub(crate) grace_seconds: Option<i64>,
+    /// The pod has exceeded a limit of its own, and would do so on any node.
+    #[serde(default)]
+    pub(crate) is_own_fault: bool,
 }
 
 impl EndedByNode {
@@ -121,15 +126,25 @@ impl EndedByNode {
             reason: reason.to_owned(),
             message,
             grace_seconds: None,
+            is_own_fault: false,
         }
     }
 
-    /// Ends a pod that uses more than it may, or than the node has.
+    /// Ends a pod that uses more than it may.
+    pub(crate) fn over_limit(message: String, grace_seconds: i64) -> Self {
+        Self {
+            is_own_fault: true,
+            ..Self::evicted(message, grace_seconds)
+        }
+    }
+
+    /// Ends a pod because the node is short of a resource.
     pub(crate) fn evicted(message: String, grace_seconds: i64) -> Self {
         Self {
             reason: "Evicted".to_owned(),
             message,
             grace_seconds: Some(grace_seconds),
+            is_own_fault: false,
         }
     }
 }
@@ -177,12 +192,14 @@ impl JournalStore {
     }
 
     /// Reads all journals, by uid. Logs and skips unreadable ones: the runtime's list still has the pod's containers.
+    /// Removes those that a killed agent has not finished writing.
     pub(crate) fn load(&self) -> io::Result<BTreeMap<String, PodJournal>> {
         let mut journals = BTreeMap::new();
         let present = boot_id();
         for entry in std::fs::read_dir(&self.directory)? {
             let path = entry?.path();
             if path.extension().is_none_or(|extension| extension != "json") {
+                let _ = std::fs::remove_file(&path);
                 continue;
             }
             let read =
@@ -274,10 +291,13 @@ mod tests {
         let layout = Layout::new(directory.path().to_owned());
         let store = JournalStore::open(&layout).unwrap();
         std::fs::write(layout.journal().join("bad.json"), b"{").unwrap();
+        let unfinished = layout.journal().join("good.json.1.new");
+        std::fs::write(&unfinished, b"{").unwrap();
         let mut journal = PodJournal::default();
         journal.identity.uid = "good".to_owned();
         store.save(&journal).unwrap();
         assert_eq!(store.load().unwrap().keys().collect::<Vec<_>>(), ["good"]);
+        assert!(!unfinished.exists());
     }
 
     #[test]

@@ -30,9 +30,11 @@ pub(crate) const TOKEN_RENEWAL_PERIOD_MAX: Duration = Duration::from_secs(24 * 3
 
 /// Period for listing all containers of the runtime if no event requires it earlier.
 pub(crate) const RELIST_PERIOD: Duration = Duration::from_secs(1);
+/// Time from the end of a container's process to the first list. It grows by half until the runtime shows the end.
+pub(crate) const EXIT_RELIST_DELAY_MIN: Duration = Duration::from_millis(10);
 /// Maximum number of concurrent operations that create something, over all pods.
 pub(crate) const OPERATIONS_IN_PARALLEL_MAX: usize = 8;
-/// Time for which one of these operations counts towards its limit. What hangs delays other pods for no longer.
+/// Time for which one of these operations counts towards its limit. A stuck one delays other pods for no longer.
 pub(crate) const OPERATION_PERMIT_PERIOD: Duration = Duration::from_secs(20);
 /// Maximum number of concurrent removals of sandboxes and containers, over all pods.
 pub(crate) const REMOVALS_IN_PARALLEL_MAX: usize = 32;
@@ -74,10 +76,14 @@ pub(crate) const STORAGE_DRIVER_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const REPUBLISH_PERIOD: Duration = Duration::from_secs(60);
 /// Time for which the devices of a lost plugin still count as the node's, as in Kubernetes.
 pub(crate) const DEVICE_PLUGIN_GRACE: Duration = Duration::from_secs(300);
+/// Time after which the first event tells the progress of a pull. The next ones follow when the time has doubled.
+pub(crate) const PULL_PROGRESS_DELAY: Duration = Duration::from_secs(10);
 /// Timeout of an image pull.
 pub(crate) const IMAGE_PULL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout of a credential provider, as in Kubernetes.
 pub(crate) const CREDENTIAL_PROVIDER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Default maximum number of processes of one pod, in percent of the machine's.
+pub(crate) const POD_PROCESSES_DEFAULT_PERCENT: i64 = 50;
 /// Default maximum number of pods of a node.
 pub(crate) const PODS_MAX_DEFAULT: u32 = 110;
 
@@ -85,13 +91,18 @@ pub(crate) const PODS_MAX_DEFAULT: u32 = 110;
 pub(crate) const RECONNECT_BACKOFF_BASE: Duration = Duration::from_millis(100);
 /// Maximum delay between two reconnections.
 pub(crate) const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// Silence of a server after which the agent probes it. Probes of thousands of nodes cost servers more than their heartbeats.
+/// If a server hangs, the agent leaves it 2 s after the probe, before the leader gives up on the node's heartbeats.
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(4);
+/// Maximum delay between two attempts to register a node that the cluster refuses.
+pub(crate) const REFUSAL_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Heartbeat period until the server sets one.
 pub(crate) const HEARTBEAT_PERIOD_DEFAULT: Duration = Duration::from_secs(5);
 /// Minimum heartbeat period that a server can set.
 pub(crate) const HEARTBEAT_PERIOD_MIN: Duration = Duration::from_millis(100);
 /// Maximum heartbeat period that a server can set.
 pub(crate) const HEARTBEAT_PERIOD_MAX: Duration = Duration::from_secs(60);
-/// Time for which status reports are collected before a batch is sent.
+/// Time for which status reports are collected before a batch is sent, unless a pod's readiness changes.
 pub(crate) const STATUS_BATCH_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum number of status reports in one batch.
 pub(crate) const STATUS_BATCH_MAX: usize = 500;
@@ -149,6 +160,8 @@ pub(crate) const CONTROL_GROUP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const CONTROL_GROUP_CHECK_PERIOD: Duration = Duration::from_secs(60);
 /// Maximum number of files of one volume that are measured.
 pub(crate) const MEASURED_ENTRIES_MAX: u64 = 1_000_000;
+/// Maximum number of directories within each other that are measured. Each needs two open files meanwhile.
+pub(crate) const MEASURED_DEPTH_MAX: usize = 128;
 /// Seconds between SIGTERM and SIGKILL for a pod that exceeds its disk limit.
 pub(crate) const EVICTION_GRACE_SECONDS: i64 = 1;
 /// Maximum size of a message on the assignment stream, in bytes.
@@ -168,8 +181,8 @@ pub(crate) const LOG_FOLLOW_PERIOD: Duration = Duration::from_millis(200);
 pub(crate) const LOG_ROTATION_SETTLE_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum size of a log frame sent to the cluster, in bytes.
 pub(crate) const LOG_FRAME_MAX_BYTES: usize = 64 * 1024;
-/// Maximum number of logs that are sent at the same time.
-pub(crate) const LOG_STREAMS_MAX: usize = 64;
+/// Maximum number of logs that are sent at the same time. It lets a user follow all containers of a full node.
+pub(crate) const LOG_STREAMS_MAX: usize = 256;
 
 /// Maximum number of streams into pods at the same time: commands, attached containers and forwarded connections.
 pub(crate) const STREAMS_MAX: usize = 1_024;
@@ -196,6 +209,12 @@ pub(crate) const IMAGE_LAYERS_MAX: usize = 128;
 /// Maximum size of a value after `$(NAME)` references are expanded, in bytes. References in expanded text are not
 /// expanded again.
 pub(crate) const EXPANDED_VALUE_MAX_BYTES: usize = 1024 * 1024;
+/// Maximum size of a container's variables together, and of a command line, in bytes. Linux starts no program with more than 6 MiB.
+pub(crate) const EXPANDED_WORDS_MAX_BYTES: usize = 8 * 1024 * 1024;
+/// Maximum length of a subPath after its references are expanded, in bytes. It is that of Linux.
+pub(crate) const EXPANDED_PATH_MAX_BYTES: usize = 4096;
+/// Maximum size of the files that the agent writes into the volumes of one pod, in bytes.
+pub(crate) const VOLUME_FILES_MAX_BYTES: usize = 256 * 1024 * 1024;
 /// Maximum size of a file from which environment variables are read, in bytes.
 pub(crate) const ENV_FILE_MAX_BYTES: u64 = 1024 * 1024;
 /// Maximum size of a container's termination message, in bytes, as in Kubernetes.
@@ -220,14 +239,19 @@ pub(crate) const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) const NETWORK_STATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Period for telling a node's neighbours which addresses of load balancers it has.
 pub(crate) const ANNOUNCEMENT_PERIOD: Duration = Duration::from_secs(2);
+/// Period for looking up the ports on which programs of the machine listen.
+pub(crate) const HOST_PORTS_PERIOD: Duration = Duration::from_secs(30);
 /// Period for making sure that the machine has the cluster's DNS address.
 pub(crate) const DNS_ADDRESS_CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// Time for which clients may remember an answer about the cluster's names, in seconds.
 pub(crate) const DNS_TTL_SECONDS: u32 = 5;
 /// Largest DNS message over UDP, in bytes: it fits into one packet on every usual path (DNS flag day 2020).
 pub(crate) const DNS_UDP_BYTES_MAX: u16 = 1_232;
-/// DNS queries that are answered at the same time. Further ones are dropped, and clients ask again.
+/// DNS queries over UDP that wait for other name servers, and as many connections. Further queries get only the cluster's names;
+/// further connections are closed.
 pub(crate) const DNS_QUERIES_MAX: usize = 4_096;
+/// The part of them that one client can have.
+pub(crate) const DNS_QUERIES_PER_CLIENT_MAX: usize = 512;
 /// DNS connections that wait to be accepted.
 pub(crate) const DNS_TCP_BACKLOG: u32 = 256;
 /// Timeout of an idle DNS connection.
@@ -244,7 +268,11 @@ pub(crate) const DNS_CACHE_SECONDS_MAX: u32 = 30;
 pub(crate) const DNS_CACHE_ANSWERS_MAX: usize = 1_024;
 /// Timeout for the agent's containerd to exit after SIGTERM.
 pub(crate) const CONTAINERD_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest comment in the packet filter, in bytes: `nft` reads no longer one back from a saved ruleset.
+pub(crate) const FILTER_COMMENT_BYTES_MAX: usize = 127;
 /// Delay before the packet filter is set up again after a failure.
 pub(crate) const NETWORK_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Maximum number of the kernel's rules for the network policies of one namespace on one node, in each address family.
+pub(crate) const POLICY_RULES_PER_NAMESPACE_MAX: usize = 50_000;
 /// Time for which a pod's start waits for its network policies before it fails and is tried again.
 pub(crate) const POLICY_TIMEOUT: Duration = Duration::from_secs(30);

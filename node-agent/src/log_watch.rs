@@ -39,14 +39,10 @@ impl LogWatch {
     }
 }
 
-#[expect(
-    deprecated,
-    reason = "its successor is unsafe, for types that change their descriptor; this one does not"
-)]
 fn watch(directory: &Path) -> io::Result<AsyncFd<OwnedFd>> {
     let notes = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
     inotify::add_watch(&notes, directory, WatchFlags::MODIFY | WatchFlags::CREATE)?;
-    AsyncFd::new(notes)
+    crate::descriptor::awaitable(notes)
 }
 
 /// Waits for notes, and reads all that are there.

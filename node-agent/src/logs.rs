@@ -15,6 +15,8 @@ use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, SeekFrom};
 
 /// Block size for finding the last lines from the end of a file, in bytes.
 const TAIL_BLOCK_BYTES: u64 = 64 * 1024;
+/// Length of a record's time, stream and tag at most, in bytes.
+const RECORD_HEAD_MAX_BYTES: u64 = 64;
 
 /// Options for reading a log.
 #[derive(Clone, Copy, Debug, Default)]
@@ -216,52 +218,33 @@ async fn tail_start(file: &mut File, lines: u64) -> io::Result<u64> {
     if lines == 0 {
         return Ok(end);
     }
-    let mut position = end;
-    let mut tail: Vec<u8> = Vec::new();
-    loop {
-        if let Some(offset) = start_of_last(&tail, lines, position == 0) {
-            return Ok(position + offset);
-        }
+    let (mut position, mut found) = (end, 0);
+    // Start of the record after the present one.
+    let mut later = None;
+    while position > 0 {
         let size = position.min(TAIL_BLOCK_BYTES);
         position -= size;
         file.seek(SeekFrom::Start(position)).await?;
-        let mut block = vec![0; usize::try_from(size).unwrap_or(0)];
+        // The head of the block's last record can reach into the next block.
+        let length = (size + RECORD_HEAD_MAX_BYTES).min(end - position);
+        let mut block = vec![0; usize::try_from(length).unwrap_or(0)];
         file.read_exact(&mut block).await?;
-        block.extend_from_slice(&tail);
-        tail = block;
-    }
-}
-
-/// Returns the position of the last `lines` lines in `tail`, or `None` if more must be read.
-fn start_of_last(tail: &[u8], lines: u64, is_whole: bool) -> Option<u64> {
-    // Starts of complete records: after a line break, or at the start of the file.
-    let mut starts: Vec<usize> = if is_whole && !tail.is_empty() {
-        vec![0]
-    } else {
-        Vec::new()
-    };
-    starts.extend(
-        tail.iter()
-            .enumerate()
-            .filter(|(_, byte)| **byte == b'\n')
-            .map(|(at, _)| at + 1),
-    );
-    starts.retain(|start| *start < tail.len());
-    let mut found = 0;
-    for (index, start) in starts.iter().enumerate().rev() {
-        // A record starts a line if the previous record ended one.
-        let before = index.checked_sub(1).and_then(|before| starts.get(before));
-        let begins_line = match before {
-            Some(before) => !parse_record(&tail[*before..start - 1]).is_some_and(|record| record.partial),
-            None if *start == 0 => true,
-            None => return if is_whole { Some(0) } else { None },
-        };
-        found += u64::from(begins_line);
-        if found == lines {
-            return u64::try_from(*start).ok();
+        let own = block.iter().take(usize::try_from(size).unwrap_or(0));
+        let starts = own.enumerate().rev().filter(|(_, byte)| **byte == b'\n');
+        let starts = starts.map(|(at, _)| at + 1).chain((position == 0).then_some(0));
+        for start in starts.filter(|start| *start < block.len()) {
+            let head = block[start..].split(|byte| *byte == b'\n').next().unwrap_or_default();
+            // The later record starts a line if this one ends one.
+            if let Some(later) = later.filter(|_| !parse_record(head).is_some_and(|record| record.partial)) {
+                found += 1;
+                if found == lines {
+                    return Ok(later);
+                }
+            }
+            later = Some(position + u64::try_from(start).unwrap_or(0));
         }
     }
-    is_whole.then_some(0)
+    Ok(0)
 }
 
 /// Renames log files to make room for a new one: `x` to `x.1`, `x.1` to `x.2`, and so on. Deletes the oldest.
@@ -545,5 +528,19 @@ mod tests {
         assert_eq!(file(Some(0), true), None);
         assert_eq!(file(None, false), None);
         assert!(log_file(&logs, &pod, ("../c", Some(0)), false).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_block_can_end_anywhere_in_the_records_of_the_last_line() {
+        const HEAD: &str = "2026-01-01T00:00:01Z stdout";
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("0.log");
+        let first = format!("{HEAD} F one\n");
+        for less in 0..120 {
+            let text = "x".repeat(usize::try_from(TAIL_BLOCK_BYTES).unwrap() - less);
+            std::fs::write(&path, format!("{first}{HEAD} P two\n{HEAD} F {text}\n")).unwrap();
+            let start = tail_start(&mut File::open(&path).await.unwrap(), 1).await.unwrap();
+            assert_eq!(start, first.len() as u64, "{less}");
+        }
     }
 }

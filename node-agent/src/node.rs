@@ -3,7 +3,9 @@
 use crate::allocatable::{allocatable, unreserved};
 use crate::config::{AgentConfig, RuntimeChoice};
 use crate::convert::{bytes, count, cpu_millis};
+use crate::limits;
 use crate::network::host_ports;
+use crate::network::plan::Protocol;
 use crate::pod::resources::{Amounts, MILLI_PER_UNIT};
 use crate::pressure::node_conditions;
 use crate::runtime::{HandlerFeatures, RuntimeFeatures, RuntimeVersion};
@@ -12,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use tokio::sync::watch;
 use trireme_proto::api::core::v1::{
     Node, NodeAddress, NodeFeatures, NodeRuntimeHandler, NodeRuntimeHandlerFeatures, NodeSpec, NodeStatus,
     NodeSystemInfo,
@@ -23,6 +26,8 @@ const BYTES_PER_KIBIBYTE: i64 = 1024;
 pub(crate) const DATA_DIRECTORY_ANNOTATION: &str = "trireme.io/data-directory";
 /// Annotation with the TCP ports on which programs of the machine listen. Services do not take them.
 pub(crate) const HOST_PORTS_ANNOTATION: &str = "trireme.io/host-ports";
+/// The same for UDP.
+pub(crate) const HOST_UDP_PORTS_ANNOTATION: &str = "trireme.io/host-udp-ports";
 
 /// Annotation with `true` if the node answers DNS queries in place of others.
 const ANSWERS_DNS_ANNOTATION: &str = "trireme.io/answers-dns";
@@ -56,10 +61,13 @@ pub(crate) fn measure(directory: &Path) -> Capacity {
     }
 }
 
+/// Returns the machine's memory without what is set aside as huge pages, which pods do not get.
 fn memory_total(meminfo: &str) -> Option<i64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kibibytes: i64 = line.split_whitespace().next()?.parse().ok()?;
-    Some(kibibytes * BYTES_PER_KIBIBYTE)
+    let kibibytes = |name: &str| -> Option<i64> {
+        let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
+        line.split_whitespace().next()?.parse().ok()
+    };
+    Some((kibibytes("MemTotal:")? - kibibytes("Hugetlb:").unwrap_or(0)) * BYTES_PER_KIBIBYTE)
 }
 
 /// Returns this machine's address on the route to the servers. Sends nothing.
@@ -107,9 +115,7 @@ pub(crate) fn object(
     }
     // Pods of the process runtime listen on the machine, too, so its own ports cannot be told from theirs.
     if config.runtime != RuntimeChoice::Process {
-        let ports: BTreeSet<u16> = addresses.iter().flat_map(|address| host_ports(*address)).collect();
-        let ports: Vec<String> = ports.iter().map(ToString::to_string).collect();
-        annotations.insert(HOST_PORTS_ANNOTATION.to_owned(), ports.join(","));
+        annotations.extend(port_annotations(addresses, config.tunnel_port()));
     }
     Node {
         metadata: Some(ObjectMeta {
@@ -143,6 +149,43 @@ pub(crate) fn object(
             }),
             ..NodeStatus::default()
         }),
+    }
+}
+
+/// Returns the annotations with the ports that services must leave to the machine. The tunnel may open its port later.
+fn port_annotations(addresses: &[IpAddr], tunnel_port: Option<u16>) -> [(String, String); 2] {
+    let kinds = [
+        (HOST_PORTS_ANNOTATION, Protocol::Tcp, None),
+        (HOST_UDP_PORTS_ANNOTATION, Protocol::Udp, tunnel_port),
+    ];
+    kinds.map(|(key, protocol, reserved)| {
+        // It comes first, since servers read only so many.
+        let others = host_ports(addresses, protocol)
+            .into_iter()
+            .filter(|port| Some(*port) != reserved);
+        let ports: Vec<String> = reserved
+            .into_iter()
+            .chain(others)
+            .map(|port| port.to_string())
+            .collect();
+        (key.to_owned(), ports.join(","))
+    })
+}
+
+/// Keeps the machine's ports in the Node object up to date: programs also start after the agent.
+pub(crate) async fn keep_ports_listed(addresses: Vec<IpAddr>, tunnel_port: Option<u16>, node: watch::Sender<Node>) {
+    loop {
+        tokio::time::sleep(limits::HOST_PORTS_PERIOD).await;
+        let addresses = addresses.clone();
+        let Ok(found) = tokio::task::spawn_blocking(move || port_annotations(&addresses, tunnel_port)).await else {
+            continue;
+        };
+        node.send_if_modified(|node| {
+            let annotations = &mut node.metadata.get_or_insert_default().annotations;
+            let is_changed = found.iter().any(|(key, ports)| annotations.get(key) != Some(ports));
+            annotations.extend(found);
+            is_changed
+        });
     }
 }
 
@@ -238,7 +281,7 @@ fn system_info(runtime: &RuntimeVersion) -> NodeSystemInfo {
             .map(|text| text.trim().to_owned())
             .unwrap_or_default()
     };
-    let version = format!("v{}", env!("CARGO_PKG_VERSION"));
+    let version = format!("v{}", trireme_proto::release::own().version);
     NodeSystemInfo {
         machine_id: file("/etc/machine-id"),
         system_uuid: file("/sys/class/dmi/id/product_uuid"),
@@ -268,6 +311,7 @@ mod tests {
             memory_total("MemTotal:       2048 kB\nMemFree: 1 kB\n"),
             Some(2 * 1024 * 1024)
         );
+        assert_eq!(memory_total("MemTotal: 3 kB\nHugetlb: 2 kB\n"), Some(1024));
         assert_eq!(memory_total("nothing"), None);
         assert_eq!(
             os_image("NAME=x\nPRETTY_NAME=\"Debian GNU/Linux 12\"\n"),
@@ -308,5 +352,14 @@ mod tests {
             IpAddr::V4(Ipv4Addr::LOCALHOST)
         );
         assert_eq!(own_address(&[]), IpAddr::V4(Ipv4Addr::LOCALHOST));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ports_are_reported_while_the_agent_runs() {
+        let (node, mut reported) = watch::channel(Node::default());
+        let _task = tokio::spawn(keep_ports_listed(Vec::new(), Some(8472), node));
+        reported.changed().await.unwrap();
+        let annotations = reported.borrow().metadata.clone().unwrap().annotations;
+        assert_eq!(annotations[HOST_UDP_PORTS_ANNOTATION], "8472");
     }
 }

@@ -23,8 +23,8 @@ use crate::plugins::Plugins;
 use crate::plugins::csi::MountOrder;
 use crate::pod::env::Context;
 use crate::pod::spec::spec_of;
-use crate::pod::{NodeFacts, Operation, References, dns};
-use crate::runtime::{PodIdentity, Runtime, RuntimeError};
+use crate::pod::{NodeFacts, Operation, References, dns, hosts};
+use crate::runtime::{PodIdentity, Runtime, RuntimeError, SandboxConfig};
 use crate::session::event_recorder::EventRecorder;
 use crate::usage::operations::OperationCounts;
 use crate::volume;
@@ -155,9 +155,17 @@ impl OperationContext {
         );
         let start = Instant::now();
         let counted = order.operation.as_ref().and_then(Operation::name_of_kubelet);
+        let on_volumes = match &order.operation {
+            Some(Operation::PrepareVolumes) => Some("volume_mount"),
+            Some(Operation::ReleaseVolumes) => Some("volume_unmount"),
+            _ => None,
+        };
         let outcome = self.execute(order).instrument(span.clone()).await;
         if let Some(name) = counted {
             self.counts.ended(name, start.elapsed(), outcome.result.is_ok());
+        }
+        if let Some(name) = on_volumes {
+            self.counts.volumes_ended(name, start.elapsed(), outcome.result.is_ok());
         }
         let _entered = span.enter();
         let duration_ms = start.elapsed().as_millis();
@@ -214,8 +222,7 @@ impl OperationContext {
                 let cluster = self.cluster_dns(&order.identity.namespace).await;
                 let wanted = std::mem::take(&mut config.dns);
                 config.dns = dns::resolve(wanted, config.host_network, (&host, &upstream), cluster.as_ref());
-                let made = runtime.run_sandbox(&config).await;
-                let made = made.map(|_| ()).map_err(of_runtime("FailedCreatePodSandBox"));
+                let made = self.run_sandbox(&order, *config).await;
                 let doing = "Failed to create pod sandbox: ";
                 self.tell_failure(&order.identity, "FailedCreatePodSandBox", doing, made)
             }
@@ -277,12 +284,31 @@ impl OperationContext {
         }
     }
 
+    async fn run_sandbox(&self, order: &Order, mut config: SandboxConfig) -> Result<(), OrderFailure> {
+        const REASON: &str = "FailedCreatePodSandBox";
+        if let Some(pod) = &order.pod {
+            let full = hosts::full_hostname(pod, &self.cluster_domain());
+            config.hostname = full
+                .map_err(|message| failure(REASON, message))?
+                .unwrap_or(config.hostname);
+        }
+        let made = self.runtime.run_sandbox(&config).await;
+        made.map(drop).map_err(of_runtime(REASON))
+    }
+
+    /// Empty until a server has told it.
+    fn cluster_domain(&self) -> String {
+        self.network.read().settings.cluster_domain.clone()
+    }
+
     /// Creates the pod's control group. It limits all containers of the pod together.
     async fn make_group(&self, order: &Order) -> Result<(), OrderFailure> {
         let (Some(groups), Some(pod)) = (&self.groups, &order.pod) else {
             return Ok(());
         };
+        let began = Instant::now();
         let made = groups.make(&order.identity.uid, spec_of(pod)).await;
+        self.counts.group_made(began.elapsed());
         let made = made.map_err(|error| failure("FailedCreatePodContainer", error.to_string()));
         let doing = "unable to ensure pod container exists: ";
         self.tell_failure(&order.identity, "FailedCreatePodContainer", doing, made)

@@ -4,12 +4,15 @@
 
 mod grpc;
 pub(crate) mod http;
+mod response;
 pub(crate) mod tls;
 mod url;
 
 use crate::limits;
+use crate::pod::env::{ConfigProblem, expand_all};
 use crate::pod::probe::timeout;
 use crate::runtime::{ExecOutcome, Runtime, RuntimeError};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -56,7 +59,8 @@ pub(crate) async fn run(
     let attempt = async {
         let handler = probe.handler.clone().unwrap_or_default();
         if let Some(exec) = &handler.exec {
-            return run_command(runtime, container_id, &exec.command, patience).await;
+            let command = expanded(container, &exec.command).map_err(|problem| Problem::NotRun(problem.0))?;
+            return run_command(runtime, container_id, &command, patience).await;
         }
         if let Some(request) = &handler.http_get {
             return Ok(http::probe(container, request, address).await?);
@@ -78,6 +82,15 @@ pub(crate) async fn run(
         Ok(outcome) => outcome,
         Err(_) => Err(Problem::Failed(format!("no answer within {}s", patience.as_secs()))),
     }
+}
+
+/// Expands references to the container's variables. As in Kubernetes, only values that are written in the object count.
+fn expanded(container: &Container, command: &[String]) -> Result<Vec<String>, ConfigProblem> {
+    let variables = container.env.iter();
+    let known: BTreeMap<String, String> = variables
+        .map(|variable| (variable.name.clone(), variable.value.clone()))
+        .collect();
+    expand_all(command, &known)
 }
 
 /// Runs the command of a probe. While the runtime restarts, it runs none, and containers must not end for that.

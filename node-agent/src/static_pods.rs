@@ -19,6 +19,15 @@ const SOURCE: &str = "kubernetes.io/config.source";
 const NAMESPACE_DEFAULT: &str = "default";
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
+/// Returns a pod of the cluster as the node sees it. Its author cannot pass it off as a static pod, which is never evicted.
+pub(crate) fn of_cluster(pod: &Pod) -> Pod {
+    let mut pod = pod.clone();
+    if let Some(source) = pod.metadata.as_mut().and_then(|meta| meta.annotations.get_mut(SOURCE)) {
+        "api".clone_into(source);
+    }
+    pod
+}
+
 /// Reads a manifest: decodes it, sets defaults, and validates it. The error is for the operator.
 pub(crate) type ReadManifest = fn(&str) -> Result<Pod, String>;
 
@@ -305,5 +314,14 @@ mod tests {
         }
         let (_, changes) = compare(&PodsByUid::new(), &[&mirror]);
         assert!(matches!(&changes[..], [MirrorChange::Delete { .. }]));
+    }
+
+    #[test]
+    fn a_pod_of_the_cluster_cannot_claim_to_be_static() {
+        let mut pod = Pod::default();
+        let annotations = &mut pod.metadata.get_or_insert_default().annotations;
+        annotations.insert(SOURCE.to_owned(), "file".to_owned());
+        assert!(crate::pod::resources::is_critical(&pod));
+        assert!(!crate::pod::resources::is_critical(&of_cluster(&pod)));
     }
 }

@@ -4,6 +4,7 @@ use crate::support::eventually;
 use nix::mount::{MsFlags, mount};
 use std::fmt::from_fn;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use trireme_node_agent::image::pack::HELLO_IMAGE;
@@ -226,13 +227,29 @@ async fn journey_steps(
     let first = reported(&cluster, "uid-web-1", is_ready).await;
     let second = reported(&cluster, "uid-web-2", is_ready).await;
     assert_ne!(first.pod_ip, second.pod_ip);
+    let requests = AtomicUsize::new(0);
     let (log, error) = eventually("the server says where it serves", || async {
-        let id = format!("log-{}", cluster.heartbeats().len());
+        let id = format!("log-{}", requests.fetch_add(1, Ordering::Relaxed));
         let (log, error) = log_of(&cluster, &id, "uid-web-1", v1::LogsRequest::default()).await;
         log.contains("hello: serving on").then_some((log, error))
     })
     .await;
     assert_eq!((log.lines().count(), error.as_str()), (1, ""));
+    // A user follows a log for each pod of a full node.
+    for number in 0..config.pods_max {
+        let logs = v1::LogsRequest {
+            container: "main".to_owned(),
+            follow: true,
+            ..Default::default()
+        };
+        cluster.fetch_logs(&format!("follow-{number}"), "uid-web-2", logs).await;
+    }
+    eventually("each followed log has begun", || async {
+        let mut logs = (0..config.pods_max).map(|number| cluster.log(&format!("follow-{number}")));
+        logs.all(|log| log.is_some_and(|(_, error)| error.is_empty()))
+            .then_some(())
+    })
+    .await;
     let (_, error) = log_of(
         &cluster,
         "prev",
@@ -260,12 +277,19 @@ async fn journey_steps(
     let before = (started_at(&first), started_at(&second));
     agent.stop().await;
     cluster.forget_statuses();
+    let heartbeats = cluster.heartbeats().len();
     let agent = Agent::start(&config);
     let first = reported(&cluster, "uid-web-1", is_ready).await;
     let second = reported(&cluster, "uid-web-2", is_ready).await;
     assert_eq!((started_at(&first), started_at(&second)), before);
     assert!(!cluster.was_unready("uid-web-2"), "its probes keep their results");
     assert_eq!(main_container(&first).restart_count, 0);
+    assert!(
+        cluster.heartbeats()[heartbeats..]
+            .iter()
+            .all(|heartbeat| heartbeat.ready),
+        "the node stays ready"
+    );
 
     // The cluster goes away and comes back: nothing is ended, and the agent finds it again.
     server.kill().await;
@@ -514,14 +538,18 @@ async fn broken_sandbox_steps(cluster: TestCluster, config: AgentConfig, agent: 
     // A new agent has to ask for everything anew.
     agent.stop().await;
     cluster.forget_statuses();
-    let heartbeats = cluster.heartbeats().len();
     let agent = Agent::start(&config);
     cluster.put_pod(&pod("web", "Always", &[]));
     reported(&cluster, "uid-web", is_ready).await;
     let after = reported(&cluster, "uid-broken", is_ready).await;
     assert_eq!(started_at(&after), started_at(&before), "it runs on");
-    let last = cluster.heartbeats().split_off(heartbeats).pop().unwrap();
-    assert!(last.ready, "{}", last.message);
+    // A heartbeat from before the first list says nothing about the runtime.
+    let heartbeats = cluster.heartbeats().len();
+    let next = eventually("the next heartbeat", || async {
+        cluster.heartbeats().get(heartbeats).cloned()
+    })
+    .await;
+    assert!(next.ready, "{}", next.message);
     agent.stop().await;
 }
 

@@ -254,6 +254,13 @@ async fn pods_come_back_with_their_data_after_the_machine_was_restarted() {
         }];
         cluster.put_pod(&web);
         let before = reported(&cluster, "uid-web", is_ready).await;
+        // The thread that saves a journal outlives this kind of kill.
+        eventually("the journal has the start", || async {
+            let text = std::fs::read(config.data_dir.join("journal/uid-web.json")).ok()?;
+            let journal: serde_json::Value = serde_json::from_slice(&text).ok()?;
+            journal["containers"]["main"]["running"].is_object().then_some(())
+        })
+        .await;
         agent.kill().await;
         power_off(&config, &["uid-web"]);
         cluster.forget_statuses();
@@ -353,8 +360,11 @@ async fn a_network_plugin_can_come_with_a_pod() {
             cluster.put_pod(&installer);
             cluster.put_pod(&pod("web", "Always", &[]));
             reported(&cluster, "uid-installer", is_ready).await;
-            let last = cluster.heartbeats().last().cloned().unwrap();
-            assert!(!last.ready && last.message.contains("NetworkReady"), "{last:?}");
+            eventually("the node says that it has no network", || async {
+                let last = cluster.heartbeats().pop();
+                last.filter(|last| !last.ready && last.message.contains("NetworkReady"))
+            })
+            .await;
             assert!(!cluster.status("uid-web").is_some_and(|status| is_ready(&status)));
             bare.install_network(&directory);
             eventually("the node is ready", || async {

@@ -43,6 +43,10 @@ fn pods_of_one_node_reach_each_other() {
         transfer(&host.namespace, &one.namespace, *from);
     }
     assert!(one.namespace.command("ip link show eth0").contains("mtu 1400"));
+    let grouped = host.namespace.command("ip -o link show group 29810");
+    assert_eq!(grouped.lines().count(), 2, "the packet filter knows pods by this group");
+    let settings = host.namespace.command("sysctl -a --pattern veth.*route_localnet");
+    assert_eq!(settings.matches("= 1").count(), 2, "{settings}");
     // A host that forwards would otherwise lose the default route that a router tells it.
     let accepts = "cat /proc/sys/net/ipv6/conf/default/accept_ra";
     assert_eq!(host.namespace.command(accepts).trim(), "2");
@@ -61,6 +65,12 @@ fn verbs_follow_the_specification() {
     host.set_ranges(&["10.1.2.0/30"]);
     assert_eq!(host.verb("STATUS", &pod), Ok(Value::Null));
     assert_eq!(host.add(&pod), ["10.1.2.2".parse::<IpAddr>().unwrap()]);
+    let settings = host.namespace.command("sysctl -a --pattern veth.*disable_ipv6");
+    assert_eq!(
+        settings.matches("= 1").count(),
+        1,
+        "the pod can pose as a router: {settings}"
+    );
     assert_eq!(host.verb("ADD", &pod), Err(100), "the pod has the interface already");
     assert_eq!(host.verb("CHECK", &pod), Ok(Value::Null));
 
@@ -311,6 +321,12 @@ fn lost_routes_come_back(host: &Namespace) {
     host.command("ip address add fd01::1/64 dev eth0 nodad");
     host.command("ip route add default via 192.168.1.254");
     wait("the routes of a link are back", are_there);
+    host.command("sysctl -qw net.ipv4.ip_forward=0");
+    host.command("ip link set trireme-vxlan down");
+    wait("the tunnel and forwarding are back", || {
+        host.command("ip route").contains("trireme-vxlan")
+            && host.command("sysctl -n net.ipv4.ip_forward").trim() == "1"
+    });
 }
 
 /// A range that holds the host's own address must not be used.

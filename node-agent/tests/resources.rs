@@ -1,5 +1,8 @@
 //! Limits of pods on a real container runtime, and pods for which the node has no room.
-use crate::agent::{Agent, config, containerd_is_available, is_ready, main_container, pod, reported, started_at};
+use crate::agent::{
+    Agent, config, containerd_is_available, is_ready, log_of, main_container, pod, reported, started_at,
+};
+use crate::faults::{command_of, runtime_processes};
 use crate::support::cluster::TestCluster;
 use crate::support::eventually;
 use nix::sys::signal::{Signal, kill};
@@ -11,6 +14,7 @@ use trireme_proto::api::core::v1::{
     EmptyDirVolumeSource, ImageVolumeSource, Pod, PodStatus, ResourceRequirements, Volume, VolumeMount, VolumeSource,
 };
 use trireme_proto::api::meta::v1::Quantity;
+use trireme_proto::v1::LogsRequest;
 
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
 /// Hierarchy, agent, all pods, class, pod.
@@ -126,11 +130,26 @@ fn parent_of_processes(group: &Path) -> Option<i32> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_ends_though_its_shim_hangs() {
+async fn a_pod_outlasts_a_containerd_that_hangs_and_ends_though_its_shim_hangs() {
     on_containerd(|cluster, config| async move {
         let agent = Agent::start(&config);
         cluster.put_pod(&pod("stuck", "Always", &[]));
-        reported(&cluster, "uid-stuck", is_ready).await;
+        let before = reported(&cluster, "uid-stuck", is_ready).await;
+        let mut processes = runtime_processes(&config).into_iter();
+        let containerd = processes.find(|id| command_of(*id).starts_with("containerd --config"));
+        let containerd = Pid::from_raw(containerd.unwrap());
+        kill(containerd, Signal::SIGSTOP).unwrap();
+        cluster.put_pod(&pod("late", "Always", &[]));
+        let heartbeats = cluster.heartbeats().len();
+        eventually("the agent goes on with its heartbeats", || async {
+            (cluster.heartbeats().len() > heartbeats + 5).then_some(())
+        })
+        .await;
+        kill(containerd, Signal::SIGCONT).unwrap();
+        reported(&cluster, "uid-late", is_ready).await;
+        let after = reported(&cluster, "uid-stuck", is_ready).await;
+        assert_eq!(started_at(&after), started_at(&before));
+
         let shim = parent_of_processes(&groups("poduid-stuck")[0]).unwrap();
         kill(Pid::from_raw(shim), Signal::SIGSTOP).unwrap();
 
@@ -202,8 +221,9 @@ async fn a_running_container_gets_other_limits_but_none_below_its_use() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_child_over_the_memory_limit_is_reported_and_neighbours_live() {
-    on_containerd(|cluster, config| async move {
+async fn pods_that_take_too_much_memory_or_fork_too_often_fail_and_neighbours_live() {
+    on_containerd(|cluster, mut config| async move {
+        config.pod_processes_max = Some(40);
         let agent = Agent::start(&config);
         cluster.put_pod(&pod("neighbour", "Always", &[]));
         let before = reported(&cluster, "uid-neighbour", is_ready).await;
@@ -212,6 +232,12 @@ async fn a_child_over_the_memory_limit_is_reported_and_neighbours_live() {
         let status = reported(&cluster, "uid-hungry", |status| status.phase == "Failed").await;
         let end = main_container(&status).state.clone().unwrap().terminated.unwrap();
         assert_eq!((end.reason.as_str(), end.exit_code), ("OOMKilled", 137));
+        // Each process starts the next one.
+        let chain = [&["child"; 40][..], &["exit", "0"][..]].concat();
+        cluster.put_pod(&pod("forks", "Never", &chain));
+        reported(&cluster, "uid-forks", |status| status.phase == "Failed").await;
+        let (log, _) = log_of(&cluster, "forks", "uid-forks", LogsRequest::default()).await;
+        assert!(log.contains("cannot run a child"), "{log}");
         let after = reported(&cluster, "uid-neighbour", is_ready).await;
         assert_eq!(started_at(&after), started_at(&before));
         agent.stop().await;
@@ -419,8 +445,8 @@ async fn a_volume_shows_the_files_of_an_image_and_leaves_nothing() {
         );
         // Another agent finds it mounted.
         agent.stop().await;
-        let agent = Agent::start(&config);
         cluster.forget_statuses();
+        let agent = Agent::start(&config);
         let after = reported(&cluster, "uid-reader", is_ready).await;
         assert_eq!(started_at(&after), started_at(&before));
         cluster.remove_pod("uid-reader");

@@ -10,7 +10,8 @@ use tokio::process::{Child, Command};
 
 /// Directory that exists while systemd runs the machine.
 const SYSTEMD_DIRECTORY: &str = "/run/systemd/system";
-const CONFIGURATION: &str = "/etc/systemd/logind.conf.d/99-trireme.conf";
+/// File with which an agent makes logind wait for pods.
+pub const LOGIND_CONFIGURATION: &str = "/etc/systemd/logind.conf.d/99-trireme.conf";
 const MANAGER: [&str; 3] = [
     "org.freedesktop.login1",
     "/org/freedesktop/login1",
@@ -90,10 +91,10 @@ async fn extend_delay(delay: Duration) -> io::Result<()> {
         return Ok(());
     }
     let configuration = format!("[Login]\nInhibitDelayMaxSec={}\n", delay.as_secs());
-    if let Some(directory) = std::path::Path::new(CONFIGURATION).parent() {
+    if let Some(directory) = std::path::Path::new(LOGIND_CONFIGURATION).parent() {
         std::fs::create_dir_all(directory)?;
     }
-    std::fs::write(CONFIGURATION, configuration)?;
+    std::fs::write(LOGIND_CONFIGURATION, configuration)?;
     let status = Command::new("systemctl")
         .args(["kill", "--signal=HUP", "systemd-logind.service"])
         .stdin(Stdio::null())

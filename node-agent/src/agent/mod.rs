@@ -11,6 +11,7 @@ mod reboot;
 mod world;
 
 pub use hollow::{HollowConfig, run_hollow};
+pub use logind::LOGIND_CONFIGURATION;
 
 use self::driver::EndPolicy;
 use crate::cgroups::{GroupNames, GroupSettings, PodGroups, cpu_shares};
@@ -120,12 +121,15 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
     tokio::select! {
         biased;
         () = shutdown.cancelled() => Ok(()),
+        () = config.switcher.leaving() => Ok(()),
         started = work => {
             let started = started?;
             tokio::select! {
                 () = supervise(started.containerd) => Ok(()),
                 () = connect_pods(started.pod_network, started.network, &started.events) => Ok(()),
                 () = started.driver.run(shutdown) => Ok(()),
+                // Unlike a signal, this never ends the pods.
+                () = config.switcher.leaving() => Ok(()),
             }
         }
     }
@@ -195,6 +199,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
     crate::paths::remove_tree(&layout.arriving_images()).map_err(unusable)?;
     import_operator_images(config, &layout, runtime.as_ref()).await;
     let cluster = Cluster::new(&credentials, Some(store), config.register_node)?;
+    let cluster = cluster.with_switcher(Arc::clone(&config.switcher));
     let capacity = node::measure(layout.root());
     let addresses = match &config.addresses[..] {
         [] => vec![node::own_address(&credentials.servers)],
@@ -213,6 +218,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
         labels: node::machine_labels(config),
         features: runtime.features().await?,
         user_ids: user_ids(),
+        unsafe_sysctls: config.unsafe_sysctls.clone(),
     };
     let groups = match config.runtime {
         RuntimeChoice::Process => None,
@@ -235,7 +241,8 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
     layout.logs().adopt(known.values().map(|journal| &journal.identity));
     let (network, local_pods) = (SharedNetwork::default(), SharedLocalPods::default());
     let events = EventRecorder::default();
-    let (tasks, policies) = network::start(config, &network, &local_pods, &events);
+    let counts = OperationCounts::default();
+    let (tasks, policies) = network::start(config, &network, &local_pods, &events, &counts);
     let pod_network = config.connects_pods().then(|| PodNetwork {
         node: config.node_name.clone(),
         instance: config.instance(),
@@ -271,9 +278,10 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
         policies,
         tokens: Tokens::new(Some(cluster.clone())),
         plugins,
-        counts: OperationCounts::default(),
+        counts,
     };
     let mut driver = driver::Driver::start(cluster, object, context, (known, pressure, end));
+    driver.report_ports(config);
     if let Some(source) = &config.static_pods {
         driver.run_static_pods(source.clone());
     }
@@ -295,9 +303,15 @@ fn protect_from_memory_shortage() {
     }
 }
 
+/// Returns the maximum number of processes of one pod. Without one, a pod that forks without end stops the whole machine.
+fn pod_processes_max(config: &AgentConfig) -> Option<i64> {
+    let of_machine = || Some(crate::usage::processes()?.capacity * limits::POD_PROCESSES_DEFAULT_PERCENT / 100);
+    config.pod_processes_max.map(i64::from).or_else(of_machine)
+}
+
 /// Creates the control group of all pods, with what the machine has for them.
 async fn prepare_groups(config: &AgentConfig, names: GroupNames, shares: &Shares) -> PodGroups {
-    let groups = PodGroups::new(names, config.pod_processes_max.map(i64::from));
+    let groups = PodGroups::new(names, pod_processes_max(config));
     let usable = |name: &str| i64::try_from(shares.usable.get(name).copied().unwrap_or(0)).unwrap_or(i64::MAX);
     let all = GroupSettings {
         cpu_shares: cpu_shares(usable("cpu")),
@@ -413,9 +427,12 @@ fn plugin_directories(config: &AgentConfig, layout: &Layout) -> PluginDirectorie
 
 fn install_plugin(config: &AgentConfig, layout: &Layout) -> Result<(), AgentError> {
     let directories = plugin_directories(config, layout);
-    // The kernel's link to the running program means another one to whoever follows it.
+    // The kernel's link to the running program means another one to each process that follows it.
     let program = std::fs::read_link(&config.shim.program).unwrap_or_else(|_| config.shim.program.clone());
-    PodNetwork::install(&directories, &program, &config.instance(), &layout.pod_network()).map_err(|source| {
+    // The kernel adds this after a package has replaced the file. The new file is a plugin, too.
+    let replaced = program.to_str().and_then(|path| path.strip_suffix(" (deleted)"));
+    let program = replaced.map_or(program.as_path(), Path::new);
+    PodNetwork::install(&directories, program, &config.instance(), &layout.pod_network()).map_err(|source| {
         AgentError::Plugin {
             programs: directories.programs,
             configurations: directories.configurations,
@@ -541,4 +558,17 @@ async fn remove_sandboxes(runtime: &Arc<dyn Runtime>) -> Result<(), RuntimeError
     }
     let removed = removals.join_all().await;
     removed.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_pod_gets_all_process_ids() {
+        let mut config = AgentConfig::new("n", "/data", Vec::new());
+        assert!(pod_processes_max(&config).unwrap() < crate::usage::processes().unwrap().capacity);
+        config.pod_processes_max = Some(7);
+        assert_eq!(pod_processes_max(&config), Some(7));
+    }
 }

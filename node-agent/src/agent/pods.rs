@@ -2,7 +2,8 @@
 
 use crate::journal::PodJournal;
 use crate::operations::{OrderFailure, OrderOutcome, SaveTurn, Target, Targets, retry_delay};
-use crate::pod::machine::grace_seconds;
+use crate::pod::containers::may_run;
+use crate::pod::machine::{allowed_grace, grace_seconds};
 use crate::pod::probe::{ProbeKind, ProbeState};
 use crate::pod::resize::{self, Grants};
 use crate::pod::spec::spec_of;
@@ -58,6 +59,17 @@ pub(in crate::agent) struct Busy {
     pub(in crate::agent) abort: AbortHandle,
     /// For a stop: the time of the kill.
     pub(in crate::agent) kill_at: Option<Tick>,
+}
+
+impl Busy {
+    /// Returns true for the start of a container that mounts a part of a volume.
+    fn mounts_sub_paths(&self) -> bool {
+        let Some(Operation::RunContainer { container, .. }) = &self.operation else {
+            return false;
+        };
+        let mut mounts = container.mounts.iter();
+        mounts.any(|mount| !mount.sub_path.as_os_str().is_empty())
+    }
 }
 
 impl PodState {
@@ -141,7 +153,7 @@ impl PodState {
         known.map_or("", |status| &status.phase)
     }
 
-    /// Returns true for a pod that nobody has started yet.
+    /// Returns true for a pod that no agent has started yet.
     pub(in crate::agent) fn awaits_admission(&self) -> bool {
         let observed = &self.observed;
         let has_begun = observed.journal.started_at.is_some()
@@ -153,8 +165,17 @@ impl PodState {
 
     /// Returns true for a pod that the node has accepted and that has not ended.
     pub(in crate::agent) fn takes_room(&self) -> bool {
-        let is_over = matches!(self.phase(), "Succeeded" | "Failed");
-        self.is_assigned && !is_over && !self.awaits_admission() && self.observed.ended_by_node.is_none()
+        self.is_assigned && !self.is_over() && !self.awaits_admission() && self.observed.ended_by_node.is_none()
+    }
+
+    /// Returns true until the pod's containers have ended and its status says so. The runtime can show their end before the
+    /// operation that stops them returns.
+    pub(in crate::agent) fn delays_shutdown(&self) -> bool {
+        self.is_assigned && (!self.is_over() || self.observed.containers.iter().any(may_run))
+    }
+
+    fn is_over(&self) -> bool {
+        matches!(self.phase(), "Succeeded" | "Failed")
     }
 
     fn is_deleted(&self) -> bool {
@@ -176,6 +197,54 @@ impl PodState {
                 grace_seconds: grace_seconds(self.pod.as_ref()),
             },
         }
+    }
+
+    /// Aborts the operations that would delay the pod's end, whatever its cause: an image pull, a container start with its hook,
+    /// and a stop with a longer grace period than now allowed. Returns true if there were any.
+    pub(in crate::agent) fn abort_before_end(&mut self, is_world_complete: bool, now: Tick) -> bool {
+        let observed = &self.observed;
+        let is_over = observed.ended_by_node.is_some() || observed.journal.finished.is_some();
+        if !is_over && self.goal(is_world_complete) == Goal::Run {
+            return false;
+        }
+        let began = observed.journal.termination.map_or(now, |end| end.requested_at);
+        let kill_at = began.plus(allowed_grace(observed, grace_seconds(self.pod.as_ref())));
+        let specs = self.pod.iter().map(spec_of);
+        let has_start_hook = specs
+            .flat_map(|spec| spec.containers.iter().chain(&spec.init_containers))
+            .filter_map(|container| container.lifecycle.as_ref())
+            .any(|hooks| hooks.post_start.is_some());
+        let count = self.busy.len();
+        self.busy.retain(|_, busy| {
+            let is_in_the_way = match busy.operation {
+                Some(Operation::EnsureImage { .. }) => true,
+                // The hook can take long.
+                Some(Operation::RunContainer { .. } | Operation::StartContainer { .. }) => has_start_hook,
+                // A stop that is not yet the pod's end concerns only some containers. All are stopped together next.
+                Some(Operation::StopContainers { .. }) => busy.kill_at.is_none_or(|planned| planned > kill_at),
+                _ => false,
+            };
+            if is_in_the_way {
+                busy.abort.abort();
+            }
+            !is_in_the_way
+        });
+        self.busy.len() < count
+    }
+
+    /// Returns true if a container waits for its next start, so that its status shows run `attempt` as the last state.
+    pub(in crate::agent) fn waits_after(&self, name: &str, attempt: u32) -> bool {
+        let statuses = self.observed.last_status.iter();
+        let mut all =
+            statuses.flat_map(|status| status.container_statuses.iter().chain(&status.init_container_statuses));
+        all.any(|status| {
+            let is_waiting = status.state.as_ref().is_some_and(|state| state.waiting.is_some());
+            let has_run = status
+                .last_state
+                .as_ref()
+                .is_some_and(|state| state.terminated.is_some());
+            status.name == name && u32::try_from(status.restart_count) == Ok(attempt) && is_waiting && has_run
+        })
     }
 
     /// Returns true if the runtime list with number `inventory` is new enough to decide on this pod.
@@ -210,6 +279,8 @@ impl PodState {
         let is_running = |scope: &Scope| self.busy.contains_key(scope);
         match scope {
             Scope::Pod => self.busy.is_empty(),
+            // An update removes the old files, and a runtime cannot mount a removed file.
+            Scope::Volumes if self.busy.values().any(Busy::mounts_sub_paths) => false,
             scope => !is_running(&Scope::Pod) && !is_running(&Scope::Volumes) && !is_running(scope),
         }
     }
@@ -418,9 +489,11 @@ fn shown_fields(pod: &Pod) -> Option<[&BTreeMap<String, String>; 2]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::journal::{EndedByNode, Finish};
+    use crate::runtime::{ContainerConfig, Mount, Propagation};
     use crate::time::Moment;
     use std::time::Duration;
-    use trireme_proto::api::core::v1::{ContainerStatus, PodSpec, Probe};
+    use trireme_proto::api::core::v1::{ContainerStatus, Lifecycle, LifecycleHandler, PodSpec, Probe};
     use trireme_proto::api::meta::v1::ObjectMeta;
 
     /// Returns a pod with a running container that an earlier agent has reported as started and ready.
@@ -525,6 +598,40 @@ mod tests {
         assert_eq!(state.observed.volumes, VolumeObservation::Ready);
     }
 
+    /// kubernetes/kubernetes#127602
+    #[tokio::test]
+    async fn volumes_are_not_updated_while_a_container_mounts_one_of_their_files() {
+        for (sub_path, may_update) in [("", true), ("app.conf", false)] {
+            let mount = Mount {
+                volume: "config".to_owned(),
+                container_path: "/config".to_owned(),
+                host_path: "/volumes/config".into(),
+                sub_path: sub_path.into(),
+                read_only: true,
+                recursive_read_only: false,
+                propagation: Propagation::None,
+            };
+            let start = Operation::RunContainer {
+                sandbox_id: String::new(),
+                sandbox: Box::default(),
+                container: Box::new(ContainerConfig {
+                    mounts: vec![mount],
+                    ..ContainerConfig::default()
+                }),
+            };
+            let busy = Busy {
+                operation: Some(start),
+                journal: PodJournal::default(),
+                turn: SaveTurn::default(),
+                abort: tokio::spawn(async {}).abort_handle(),
+                kill_at: None,
+            };
+            let mut state = PodState::new(PodIdentity::default());
+            state.busy.insert(Scope::Container("main".to_owned()), busy);
+            assert_eq!(state.may_begin(&Scope::Volumes), may_update, "{sub_path:?}");
+        }
+    }
+
     #[test]
     fn a_container_of_an_earlier_agent_stays_ready() {
         let probe = || Some(Box::new(Probe::default()));
@@ -539,5 +646,73 @@ mod tests {
             let verdict = state.observed.probes[id];
             assert_eq!((verdict.started, verdict.ready), (is_kept, is_kept), "{id}");
         }
+    }
+
+    #[tokio::test]
+    async fn the_hook_of_a_sidecar_delays_no_kind_of_end() {
+        let sidecar = Container {
+            lifecycle: Some(Box::new(Lifecycle {
+                post_start: Some(LifecycleHandler::default()),
+                ..Lifecycle::default()
+            })),
+            ..Container::default()
+        };
+        let causes: [fn(&mut PodState); 3] = [
+            |state| state.is_assigned = false,
+            |state| state.observed.ended_by_node = Some(EndedByNode::evicted(String::new(), 1)),
+            |state| {
+                state.observed.journal.finished = Some(Finish {
+                    succeeded: false,
+                    reason: "DeadlineExceeded".to_owned(),
+                    message: String::new(),
+                });
+            },
+        ];
+        for cause in causes {
+            let mut state = adopted(&Container::default(), "c");
+            state.pod.as_mut().unwrap().spec.as_mut().unwrap().init_containers = vec![sidecar.clone()];
+            let busy = Busy {
+                operation: Some(Operation::StartContainer {
+                    container_id: "c".to_owned(),
+                    is_running: true,
+                }),
+                journal: PodJournal::default(),
+                turn: SaveTurn::default(),
+                abort: tokio::spawn(async {}).abort_handle(),
+                kill_at: None,
+            };
+            state.busy.insert(Scope::Container(String::new()), busy);
+            assert!(!state.abort_before_end(true, Tick::default()));
+            cause(&mut state);
+            assert!(state.abort_before_end(true, Tick::default()));
+            assert!(state.busy.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_shutdown_waits_for_the_last_status_of_a_pod() {
+        let mut state = adopted(&Container::default(), "c");
+        state.observed.last_status.as_mut().unwrap().phase = "Running".to_owned();
+        state.observed.containers[0].state = ContainerState::Exited;
+        assert!(state.delays_shutdown(), "the cluster would keep the pod as running");
+        state.observed.last_status.as_mut().unwrap().phase = "Failed".to_owned();
+        assert!(!state.delays_shutdown());
+        state.observed.containers[0].state = ContainerState::Running;
+        assert!(state.delays_shutdown());
+    }
+
+    #[test]
+    fn during_a_back_off_the_previous_run_is_the_latest() {
+        let mut state = adopted(&Container::default(), "c");
+        assert!(!state.waits_after("", 0));
+        let status = &mut state.observed.last_status.as_mut().unwrap().container_statuses[0];
+        status.state.get_or_insert_default().waiting.get_or_insert_default();
+        status
+            .last_state
+            .get_or_insert_default()
+            .terminated
+            .get_or_insert_default();
+        assert!(state.waits_after("", 0));
+        assert!(!state.waits_after("", 1), "the next run has begun meanwhile");
     }
 }

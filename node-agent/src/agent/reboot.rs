@@ -19,7 +19,10 @@ pub(super) fn event(directory: &Path, node: &str, boot_id: &str) -> io::Result<O
     if before.as_deref() == Some(boot_id) {
         return Ok(None);
     }
-    replace_file(&file, boot_id.as_bytes(), FILE_MODE)?;
+    // An agent must start with a full disk, because it is the agent that makes room.
+    if let Err(error) = replace_file(&file, boot_id.as_bytes(), FILE_MODE) {
+        tracing::warn!(%error, "cannot note the machine's boot id");
+    }
     let message = format!("Node {node} has been rebooted, boot id: {boot_id}");
     Ok(before.map(|_| PodEvent::warning("Rebooted", message)))
 }
@@ -37,5 +40,8 @@ mod tests {
         let message = "Node n1 has been rebooted, boot id: two";
         assert_eq!(told("two").as_deref(), Some(message));
         assert_eq!(told("two"), None);
+        let obstacle = format!("{FILE_NAME}.{}.new", std::process::id());
+        std::fs::create_dir(directory.path().join(obstacle)).unwrap();
+        assert!(told("three").is_some(), "a failed write does not stop the agent");
     }
 }

@@ -13,6 +13,9 @@ pub(crate) const ROOT: &str = "/sys/fs/cgroup";
 /// Controllers of cgroup v1 in which a pod gets a group here. The container runtime creates the others.
 const V1_CONTROLLERS: [&str; 4] = ["cpu", "cpuacct", "memory", "pids"];
 const ENABLED_CONTROLLERS: &str = "cgroup.subtree_control";
+const PROCESSES: &str = "cgroup.procs";
+/// Group for the processes of a container in which the agent runs.
+const GROUP_OF_OTHERS: &str = "init";
 
 /// The mounted hierarchies.
 #[derive(Clone, Debug)]
@@ -55,6 +58,22 @@ impl Hierarchies {
 
     pub(crate) fn exists(&self, group: &Path) -> bool {
         !self.directories(group).is_empty()
+    }
+
+    /// Moves the processes of the top group into one below it, if the agent runs in a container. Only the machine's own top group of
+    /// cgroup v2 can have both processes and controllers for the groups below.
+    pub(crate) fn vacate_top(&self) -> io::Result<()> {
+        // All other groups have this file.
+        if self.version == GroupVersion::V1 || !self.root.join("cgroup.type").exists() {
+            return Ok(());
+        }
+        let shelter = self.root.join(GROUP_OF_OTHERS);
+        for process in std::fs::read_to_string(self.root.join(PROCESSES))?.lines() {
+            std::fs::create_dir_all(&shelter)?;
+            // It may have ended.
+            let _ = std::fs::write(shelter.join(PROCESSES), process);
+        }
+        Ok(())
     }
 
     /// Creates a group and its parents.
@@ -183,7 +202,7 @@ fn children(directory: &Path) -> Vec<PathBuf> {
 }
 
 fn processes_below(directory: &Path) -> Vec<i32> {
-    let own = std::fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
+    let own = std::fs::read_to_string(directory.join(PROCESSES)).unwrap_or_default();
     let mut processes: Vec<i32> = own.lines().filter_map(|line| line.trim().parse().ok()).collect();
     for child in children(directory) {
         processes.extend(processes_below(&child));
@@ -233,6 +252,22 @@ mod tests {
         assert_eq!(std::fs::read_to_string(directory.join("memory.max")).unwrap(), "4096");
         assert_eq!(hierarchies.wanted_weight(Path::new("agent/kubepods")), 39);
         assert_eq!(hierarchies.children(Path::new("agent/kubepods")).len(), 1);
+    }
+
+    #[test]
+    fn only_the_top_group_of_a_container_is_vacated() {
+        let root = tempfile::tempdir().unwrap();
+        let hierarchies = Hierarchies {
+            root: root.path().to_owned(),
+            version: GroupVersion::V2,
+        };
+        let moved = || std::fs::read_to_string(root.path().join(GROUP_OF_OTHERS).join(PROCESSES)).ok();
+        add_files(root.path(), &[(PROCESSES, "7\n")]);
+        hierarchies.vacate_top().unwrap();
+        assert_eq!(moved(), None);
+        add_files(root.path(), &[("cgroup.type", "domain\n")]);
+        hierarchies.vacate_top().unwrap();
+        assert_eq!(moved().as_deref(), Some("7"));
     }
 
     #[test]

@@ -48,6 +48,7 @@ impl PodGroups {
 
     /// Creates the groups of all pods and of the classes. `all` limits all pods together.
     pub(crate) async fn prepare(&self, all: &GroupSettings) -> io::Result<()> {
+        self.hierarchies.vacate_top()?;
         self.create(&self.names.all_pods(), all).await?;
         let least = GroupSettings {
             cpu_shares: cpu_shares(0),

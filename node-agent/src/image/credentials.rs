@@ -155,14 +155,17 @@ fn matches(key: &str, repository: &str) -> bool {
         && path.starts_with(pattern_path)
 }
 
+/// Takes one pass, because anyone who may create a pod chooses pattern and name.
 fn matches_part(pattern: &str, part: &str) -> bool {
-    match pattern.split_once('*') {
-        None => pattern == part,
-        Some((before, after)) => part.strip_prefix(before).is_some_and(|rest| {
-            let ends = rest.char_indices().map(|(at, _)| at).chain([rest.len()]);
-            ends.into_iter().any(|at| matches_part(after, &rest[at..]))
-        }),
-    }
+    let mut pieces = pattern.split('*');
+    let (Some(first), Some(last)) = (pieces.next(), pieces.next_back()) else {
+        return pattern == part;
+    };
+    let Some(inner) = part.strip_prefix(first).and_then(|rest| rest.strip_suffix(last)) else {
+        return false;
+    };
+    let rest = pieces.try_fold(inner, |rest, piece| Some(rest.split_once(piece)?.1));
+    rest.is_some()
 }
 
 #[cfg(test)]
@@ -227,5 +230,21 @@ mod tests {
             password: "hidden".to_owned(),
         };
         assert!(!format!("{credentials:?}").contains("hidden"));
+    }
+
+    #[test]
+    fn a_pattern_with_many_stars_is_judged_in_one_pass() {
+        for (pattern, part, expected) in [
+            ("*", "", true),
+            ("a*a", "a", false),
+            ("a*b*c", "axbxbxc", true),
+            ("a*b*c", "acb", false),
+            ("*b*b*", "abc", false),
+            ("ab", "abc", false),
+        ] {
+            assert_eq!(matches_part(pattern, part), expected, "{pattern} {part}");
+        }
+        assert!(!matches_part(&format!("{}b*", "*a".repeat(30)), &"a".repeat(60)));
+        assert!(matches_part(&"*".repeat(100_000), "a"));
     }
 }

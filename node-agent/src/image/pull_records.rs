@@ -88,7 +88,7 @@ impl PullRecords {
     }
 
     /// Returns true if one of these credentials has pulled the image before.
-    pub(crate) fn admits(&self, id: &str, image: &str, credentials: &[&RegistryCredentials]) -> bool {
+    pub(crate) fn allows(&self, id: &str, image: &str, credentials: &[&RegistryCredentials]) -> bool {
         let content = self.content();
         let name = normalise(image).unwrap_or_default();
         let access = content.images.get(id).and_then(|names| names.get(repository_of(&name)));
@@ -215,8 +215,8 @@ mod tests {
         );
         let later = PullRecords::open(file.clone());
         assert!(!later.is_open("id", "a.b/private:1"));
-        assert!(later.admits("id", "a.b/private:2", &[&bob, &ann]));
-        assert!(!later.admits("id", "a.b/private:1", &[&bob]) && !later.admits("id", "a.b/other:1", &[&ann]));
+        assert!(later.allows("id", "a.b/private:2", &[&bob, &ann]));
+        assert!(!later.allows("id", "a.b/private:1", &[&bob]) && !later.allows("id", "a.b/other:1", &[&ann]));
         later.finish("id", &names(&["a.b/public:1"]), "a.b/public:1", &Tried::ByAnyone);
         assert!(later.is_open("id", "a.b/public:1") && !later.is_open("id", "a.b/private:1"));
         let text = std::fs::read_to_string(&file).unwrap();

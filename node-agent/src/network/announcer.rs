@@ -38,7 +38,8 @@ pub(super) async fn run(node: String, network: SharedNetwork, file: PathBuf) {
     loop {
         let is_repeat = tokio::select! {
             _ = subscription.changed() => false,
-            _ = repeats.tick() => true,
+            // A node that hears no server may have lost its addresses, and must not take them back from the next one.
+            _ = repeats.tick() => network.is_current(),
         };
         let (own, wanted) = wanted(&network.read(), &node);
         if let Some(own) = own {

@@ -5,7 +5,7 @@ use crate::events::PodEvent;
 use crate::session::event_recorder::EventRecorder;
 
 /// Reason of the events.
-const REASON: &str = "PodNetworkDegraded";
+pub(super) const REASON: &str = "PodNetworkDegraded";
 
 /// Reports the failures of one part. An event tells of each once, however often the part is tried again. There are no events for
 /// nodes whose pods do not need the part.

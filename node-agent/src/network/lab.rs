@@ -132,7 +132,7 @@ impl Lab {
                 pod.thread
             ));
             node.ip_of_both(&format!("addr add 10.200.1.1/32 dev pod{index}"));
-            node.ip(&format!("link set pod{index} up"));
+            node.ip(&format!("link set pod{index} group {} up", super::POD_INTERFACE_GROUP));
             node.ip_of_both(&format!("route add {address}/32 dev pod{index}"));
             pod.ip_of_both(&format!("addr add {address}/32 dev eth0"));
             pod.ip("link set eth0 up");
@@ -234,7 +234,8 @@ impl Lab {
         })
     }
 
-    fn end(&self, address: &str) -> &Namespace {
+    /// The namespace that has an address.
+    pub(crate) fn end(&self, address: &str) -> &Namespace {
         match address {
             A => &self.a,
             B => &self.b,

@@ -106,7 +106,7 @@ impl SharedLocalPods {
         self.is_complete.send_replace(true);
     }
 
-    /// Returns once every pod that an earlier agent left is known. What is in force for them must stay until then.
+    /// Returns once every pod that an earlier agent left is known. Their rules must stay in force until then.
     pub(crate) async fn completed(&self) {
         // The sender lives as long as `self`.
         let _ = self.is_complete.subscribe().wait_for(|is_complete| *is_complete).await;

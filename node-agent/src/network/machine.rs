@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 use nix::ifaddrs::InterfaceAddress;
 use tokio::sync::oneshot;
 
+use super::plan::Protocol;
 use super::pods::enable_forwarding;
 use super::range::AddressRange;
 
@@ -38,17 +39,27 @@ pub(super) fn address_of(interface: &InterfaceAddress) -> Option<IpAddr> {
 const HOST_PORTS_MAX: usize = 64;
 /// State of a listening socket in the kernel's tables.
 const LISTENING: &str = "0A";
+/// State of a UDP socket that takes packets from anyone.
+const UNCONNECTED: &str = "07";
+/// From this port on, Linux chooses ports for clients. They come and go.
+const CHOSEN_PORTS_MIN: u16 = 32_768;
 
-/// TCP ports on which programs of this machine listen, at `address` or at every address.
-pub(crate) fn host_ports(address: IpAddr) -> BTreeSet<u16> {
-    let tables = ["/proc/thread-self/net/tcp", "/proc/thread-self/net/tcp6"];
-    let texts = tables.map(|path| std::fs::read_to_string(path).unwrap_or_default());
-    let ports = texts.iter().flat_map(|text| listening(text, address));
-    ports
-        .collect::<BTreeSet<u16>>()
-        .into_iter()
-        .take(HOST_PORTS_MAX)
-        .collect()
+/// TCP or UDP ports on which programs of this machine listen, at one of `addresses` or at every address.
+pub(crate) fn host_ports(addresses: &[IpAddr], protocol: Protocol) -> BTreeSet<u16> {
+    let is_udp = protocol == Protocol::Udp;
+    let (tables, state) = if is_udp {
+        (["udp", "udp6"], UNCONNECTED)
+    } else {
+        (["tcp", "tcp6"], LISTENING)
+    };
+    let mut ports = BTreeSet::new();
+    for table in tables {
+        let text = std::fs::read_to_string(format!("/proc/thread-self/net/{table}")).unwrap_or_default();
+        for address in addresses {
+            ports.extend(listening(&text, *address, state).filter(|port| !is_udp || *port < CHOSEN_PORTS_MIN));
+        }
+    }
+    ports.into_iter().take(HOST_PORTS_MAX).collect()
 }
 
 /// Inodes of the sockets at which programs of this machine listen at exactly this address and port.
@@ -59,7 +70,7 @@ pub(crate) fn inodes_at(address: IpAddr, port: u16) -> BTreeSet<u64> {
     };
     let text = std::fs::read_to_string(table).unwrap_or_default();
     let digits = in_memory(address);
-    let sockets = listening_sockets(&text).filter(|socket| socket.address == digits && socket.port == port);
+    let sockets = listening_sockets(&text, LISTENING).filter(|socket| socket.address == digits && socket.port == port);
     sockets.map(|socket| socket.inode).collect()
 }
 
@@ -71,11 +82,11 @@ struct ListeningSocket<'a> {
     inode: u64,
 }
 
-fn listening_sockets(table: &str) -> impl Iterator<Item = ListeningSocket<'_>> {
-    table.lines().skip(1).filter_map(|line| {
+fn listening_sockets<'a>(table: &'a str, state: &'static str) -> impl Iterator<Item = ListeningSocket<'a>> {
+    table.lines().skip(1).filter_map(move |line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let (address, port) = fields.get(1)?.split_once(':')?;
-        (*fields.get(3)? == LISTENING).then_some(ListeningSocket {
+        (*fields.get(3)? == state).then_some(ListeningSocket {
             address,
             port: u16::from_str_radix(port, 16).ok()?,
             inode: fields.get(9).and_then(|inode| inode.parse().ok()).unwrap_or(0),
@@ -96,13 +107,13 @@ fn in_memory(address: IpAddr) -> String {
 }
 
 /// Listening ports in a table of the kernel.
-fn listening(table: &str, address: IpAddr) -> impl Iterator<Item = u16> {
+fn listening(table: &str, address: IpAddr, state: &'static str) -> impl Iterator<Item = u16> {
     let own = in_memory(address);
     let is_met = move |socket: &ListeningSocket<'_>| {
         let is_everywhere = socket.address.bytes().all(|digit| digit == b'0');
         is_everywhere || socket.address == own
     };
-    listening_sockets(table).filter(is_met).map(|socket| socket.port)
+    listening_sockets(table, state).filter(is_met).map(|socket| socket.port)
 }
 
 /// The right to write what the agents of one network namespace share. It ends with the process.
@@ -126,7 +137,9 @@ impl MachineLock {
     }
 
     fn try_lock(table: &str) -> io::Result<Result<Flock<File>, File>> {
-        let file = File::create(lock_path(Path::new(LOCK_DIRECTORY), table)?)?;
+        let path = lock_path(Path::new(LOCK_DIRECTORY), table)?;
+        // Any user who can read the file could hold the lock.
+        let file = File::options().create(true).append(true).mode(0o600).open(path)?;
         Ok(Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(file, _)| file))
     }
 
@@ -156,14 +169,17 @@ fn lock_path(directory: &Path, table: &str) -> io::Result<PathBuf> {
 }
 
 /// Sets what services need of the kernel. A setting that cannot be written is told, and harms only what needs it.
-pub(super) fn configure_kernel(pod_ranges: &[AddressRange]) {
+pub(super) fn configure_kernel(pod_ranges: &[AddressRange], connects_pods: bool) {
     let processors = std::thread::available_parallelism().map_or(1, |count| u64::try_from(count.get()).unwrap_or(1));
     let connections = CONNECTIONS_MIN.max(CONNECTIONS_PER_PROCESSOR * processors);
     if let Err(error) = enable_forwarding(pod_ranges) {
         tracing::warn!(%error, "cannot enable IP forwarding, which pods need; set it by sysctl");
     }
-    // Endpoints and callers may have loopback addresses. The service table keeps others away from them.
-    set("net/ipv4/conf/all/route_localnet", 1, |present| present == 1);
+    // Endpoints and callers may have loopback addresses. The service table keeps others away from them. Trireme's own plugin
+    // sets this for the pods' interfaces only, so that other machines stay out when the table is gone (CVE-2020-8558).
+    if !connects_pods {
+        set("net/ipv4/conf/all/route_localnet", 1, |present| present == 1);
+    }
     set("net/netfilter/nf_conntrack_max", connections, |present| {
         present >= connections
     });
@@ -202,14 +218,14 @@ mod tests {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = socket.local_addr().unwrap().port();
         let tables = std::fs::read_to_string("/proc/thread-self/net/tcp").unwrap();
-        let at = |address: &str| listening(&tables, address.parse().unwrap()).any(|found| found == port);
+        let at = |address: &str| listening(&tables, address.parse().unwrap(), LISTENING).any(|found| found == port);
         assert!(at("127.0.0.1") && !at("192.0.2.1"));
         let inodes = |address: &str| inodes_at(address.parse().unwrap(), port).len();
         assert_eq!((inodes("127.0.0.1"), inodes("127.0.0.2"), inodes("::1")), (1, 0, 0));
         let table = "  sl  local_address                         remote_address                        st\n\
             0: 00000000000000000000000000000000:0016 00000000000000000000000000000000:0000 0A 00000000\n\
             1: 00000000000000000000000000000000:0017 00000000000000000000000000000000:0000 01 00000000\n";
-        let found: Vec<u16> = listening(table, "192.0.2.1".parse().unwrap()).collect();
+        let found: Vec<u16> = listening(table, "192.0.2.1".parse().unwrap(), LISTENING).collect();
         assert_eq!(found, [22], "open at every address, and listening");
     }
 

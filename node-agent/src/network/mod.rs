@@ -34,12 +34,15 @@ use self::pod_filter::{PodFilter, PolicyBarrier};
 use self::state::SharedNetwork;
 use crate::config::{AgentConfig, RuntimeChoice};
 use crate::session::event_recorder::EventRecorder;
+use crate::usage::operations::OperationCounts;
 
 /// Smallest and largest prefix of a node's block.
 const PREFIX_RANGE: std::ops::RangeInclusive<u8> = 8..=29;
 const NODE_PREFIX: u8 = 24;
 /// Begins the names of bridges that earlier versions made.
 const BRIDGE_PREFIX: &str = "tri";
+/// Group of the pods' interfaces on the host, by which the packet filter knows them.
+const POD_INTERFACE_GROUP: u32 = 29_810;
 
 /// The tasks that give the node its part of the cluster's network. They end when this is dropped.
 #[derive(Debug, Default)]
@@ -53,6 +56,7 @@ pub(crate) fn start(
     network: &SharedNetwork,
     pods: &SharedLocalPods,
     events: &EventRecorder,
+    counts: &OperationCounts,
 ) -> (NetworkTasks, PolicyBarrier) {
     let mut tasks = JoinSet::new();
     // Plain processes share the network of the machine: there is nothing to isolate or to redirect.
@@ -64,7 +68,8 @@ pub(crate) fn start(
         network.clone(),
         file,
         told,
-        config.connects_pods(),
+        config.tunnel_port(),
+        counts.clone(),
     ));
     let barrier = if has_pod_network {
         let (filter, barrier) = PodFilter::new(config.instance(), network.clone(), pods.clone(), events.clone());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::failures::FailureReporter;
+use super::failures::{self, FailureReporter};
 use super::kernel::{self, Flow, Kernel, KernelError, Monitor};
 use super::local::{LocalPods, SharedLocalPods};
 use super::machine;
@@ -17,6 +17,7 @@ use super::plan::policies::{Direction, isolating};
 use super::plan::table::{Family, Table};
 use super::plan::walk::{Packet, is_forwarded};
 use super::state::{Changes, SharedNetwork};
+use crate::events::PodEvent;
 use crate::limits;
 use crate::session::event_recorder::EventRecorder;
 
@@ -151,6 +152,16 @@ impl PodFilter {
         }
     }
 
+    fn tell_incomplete(&self, policy: &str) {
+        let message = format!(
+            "a rule of the network policy {policy} allows nothing on this node: the policies of its namespace need more than {} \
+             rules of the kernel; name fewer peers or ports",
+            limits::POLICY_RULES_PER_NAMESPACE_MAX
+        );
+        tracing::warn!("{message}");
+        self.events.tell_of_node(PodEvent::warning(failures::REASON, message));
+    }
+
     async fn serve(&self) -> Result<Infallible, KernelError> {
         let kernel = Kernel::open()?;
         self.pods.completed().await;
@@ -162,6 +173,7 @@ impl PodFilter {
         let mut subscription = self.network.subscribe();
         let mut pods = self.pods.subscribe();
         let mut is_first = true;
+        let mut incomplete = BTreeSet::new();
         loop {
             let changes = tokio::select! {
                 changes = subscription.changed() => changes,
@@ -188,6 +200,10 @@ impl PodFilter {
                 writer.plan.update(&state, &changes, &known);
                 state.revision
             };
+            let told = std::mem::replace(&mut incomplete, writer.plan.incomplete_policies());
+            for policy in incomplete.difference(&told) {
+                self.tell_incomplete(policy);
+            }
             writer = write(writer).await?;
             if std::mem::take(&mut is_first) && !writer.plan.tables().any(|table| table.family == Family::V6) {
                 // An earlier agent may have had such pods. A kernel without IPv6 refuses, and has nothing to remove.

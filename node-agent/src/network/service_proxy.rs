@@ -5,6 +5,8 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use tokio::time::Instant;
+
 use super::failures::FailureReporter;
 use super::health_checks::HealthChecks;
 use super::kernel::{self, Kernel, KernelError, Monitor};
@@ -17,16 +19,19 @@ use super::range;
 use super::state::{Changes, Key, SharedNetwork};
 use crate::limits;
 use crate::session::event_recorder::EventRecorder;
+use crate::usage::operations::OperationCounts;
 
 /// Serves the services of this machine for as long as it is polled. Of several agents in one network namespace one does so, and
 /// the others stand by. The table's name is noted in `file`, by which a stopped agent's table is found and removed. Without
-/// `events`, the node's pods have no network of their own. Nodes whose agents connect the pods answer DNS queries for each other.
+/// `events`, the node's pods have no network of their own. Agents that connect the pods have a `tunnel_port`, and answer DNS
+/// queries for each other.
 pub(super) async fn run(
     node: String,
     network: SharedNetwork,
     file: PathBuf,
     events: Option<EventRecorder>,
-    connects_pods: bool,
+    tunnel_port: Option<u16>,
+    counts: OperationCounts,
 ) {
     let has_pod_network = events.is_some();
     network.reached(1).await;
@@ -34,18 +39,22 @@ pub(super) async fn run(
     if let Err(error) = std::fs::write(&file, &table) {
         tracing::warn!(file = %file.display(), %error, "cannot note the name of the service table");
     }
+    let mut failures = FailureReporter::new("services", events);
     let _lock = loop {
         match MachineLock::acquire(&table).await {
             Ok(lock) => break lock,
+            Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+                return failures.tell(&KernelError::NotPermitted);
+            }
             Err(error) => {
                 tracing::warn!(%error, "cannot lock the machine's service table below /run/trireme; trying again");
             }
         }
         tokio::time::sleep(limits::NETWORK_RETRY_DELAY).await;
     };
-    let mut failures = FailureReporter::new("services", events);
     loop {
-        let Err(error) = serve((&node, &table), &network, has_pod_network, connects_pods).await;
+        let Err(error) = serve((&node, &table), &network, has_pod_network, tunnel_port, &counts).await;
+        counts.services_failed();
         failures.tell(&error);
         if error.is_permanent() {
             return;
@@ -64,17 +73,18 @@ async fn serve(
     (node, table): (&str, &str),
     network: &SharedNetwork,
     has_pod_network: bool,
-    connects_pods: bool,
+    tunnel_port: Option<u16>,
+    counts: &OperationCounts,
 ) -> Result<Infallible, KernelError> {
     let mut kernel = Kernel::open()?;
     let mut monitor = Monitor::open([kernel.port()], [table.to_owned()])?;
     let mut plan = ServicePlan::new(node, table);
-    if connects_pods {
+    if let Some(port) = tunnel_port {
         let finds_listeners = kernel.takes(&listener_probe());
         if !finds_listeners {
             tracing::info!("the kernel lacks the module nft_socket; DNS queries wait while this agent restarts");
         }
-        plan = plan.relay_dns(finds_listeners);
+        plan = plan.relay_dns(finds_listeners).guard_tunnel(port);
     }
     let mut proxy = Proxy { plan, kernel };
     let mut subscription = network.subscribe();
@@ -95,6 +105,7 @@ async fn serve(
         if !network.read().is_complete() {
             continue;
         }
+        let began = Instant::now();
         if changes.all || changes.keys.iter().any(|key| matches!(key, Key::Node(_))) {
             addresses = machine::addresses();
         }
@@ -104,9 +115,10 @@ async fn serve(
             health.update(&state, &changes, proxy.plan.local());
         }
         proxy = write(proxy).await?;
+        counts.services_synced(began.elapsed());
         if has_pod_network && !is_configured {
             let pod_ranges = range::parse_all(&network.read().settings.pod_cidrs);
-            machine::configure_kernel(&pod_ranges);
+            machine::configure_kernel(&pod_ranges, tunnel_port.is_some());
             is_configured = true;
         }
     }

@@ -20,6 +20,7 @@ use super::pod_filter::PodFilter;
 use super::service_proxy;
 use super::state::{NetworkState, SharedNetwork};
 use crate::session::event_recorder::EventRecorder;
+use crate::usage::operations::OperationCounts;
 
 /// Time limit of each condition.
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -75,7 +76,14 @@ fn a_node_serves_services_and_isolates_pods() {
     let (filter, barrier) = PodFilter::new("node".into(), network.clone(), pods.clone(), EventRecorder::default());
     let proxied = network.clone();
     let runtime = lab.runtime();
-    runtime.spawn(service_proxy::run("here".into(), proxied, UNNOTED.into(), None, false));
+    runtime.spawn(service_proxy::run(
+        "here".into(),
+        proxied,
+        UNNOTED.into(),
+        None,
+        None,
+        OperationCounts::default(),
+    ));
     runtime.spawn(filter.run());
 
     let mut state = cases::state([cases::service([cases::endpoint(B)])]);
@@ -129,7 +137,8 @@ fn a_policy_ends_what_it_forbids_and_nothing_else() {
         network.clone(),
         UNNOTED.into(),
         None,
-        false,
+        None,
+        OperationCounts::default(),
     ));
     runtime.spawn(filter.run());
     let service = |name: &str, address: &str, endpoint: &str| {
@@ -243,7 +252,8 @@ fn udp_senders_follow_a_service() {
         network.clone(),
         UNNOTED.into(),
         None,
-        false,
+        None,
+        OperationCounts::default(),
     ));
     let with = |pods: &[&str]| {
         let mut service = cases::service(pods.iter().map(|pod| cases::endpoint(pod)));
@@ -299,7 +309,8 @@ fn connections_outlive_the_agent() {
             network.clone(),
             UNNOTED.into(),
             None,
-            false,
+            None,
+            OperationCounts::default(),
         ));
         network.receive(state(pod));
         runtime
@@ -338,7 +349,8 @@ fn a_segment_outside_of_the_window_resets_nothing() {
         network.clone(),
         UNNOTED.into(),
         Some(EventRecorder::default()),
-        false,
+        None,
+        OperationCounts::default(),
     ));
     lab.echo(SocketAddr::new(address(C), ECHO));
     let mut service = cases::service([cases::endpoint(C)]);
@@ -404,7 +416,8 @@ fn pods_reach_servers_at_loopback_addresses() {
         network.clone(),
         UNNOTED.into(),
         None,
-        false,
+        None,
+        OperationCounts::default(),
     ));
     lab.node
         .run(|| serve(SocketAddr::new(address(LOOPBACK), cases::POD_PORT)));
@@ -430,7 +443,8 @@ fn a_node_answers_for_the_addresses_that_it_announces() {
         network.clone(),
         UNNOTED.into(),
         None,
-        false,
+        None,
+        OperationCounts::default(),
     ));
     let file = directory.path().join("announced");
     runtime.spawn(announcer::run("here".into(), network.clone(), file));
@@ -485,4 +499,27 @@ fn the_agents_of_a_machine_take_over_from_each_other() {
             second.unwrap();
         });
     });
+}
+
+/// The address moves to other nodes, and connections from it would break.
+#[test]
+fn a_node_does_not_call_from_the_address_of_a_load_balancer() {
+    let Some(lab) = Lab::new() else { return };
+    // In IPv6, the lab's node has the first address of its link.
+    let [own, announced, other] = ["10.77.0.0", "10.77.0.8", OUTSIDE].map(|text| cases::twin(address(text)));
+    lab.node
+        .run(move || super::pods::add_link_address(own, announced).unwrap());
+    let way = lab.node.command(&format!("ip route get {other}"));
+    assert!(way.contains(&format!("src {own} ")), "{way}");
+}
+
+#[test]
+fn ports_of_the_machines_programs_are_found_by_protocol() {
+    let Some(lab) = Lab::new() else { return };
+    let found = lab.node.run(|| {
+        let _server = std::net::TcpListener::bind("0.0.0.0:22").unwrap();
+        let _sockets = ["0.0.0.0:53", "127.0.0.1:123", "0.0.0.0:0"].map(|own| UdpSocket::bind(own).unwrap());
+        [Protocol::Tcp, Protocol::Udp].map(|protocol| Vec::from_iter(super::host_ports(&[address(NODE)], protocol)))
+    });
+    assert_eq!(found, [[22], [53]]);
 }

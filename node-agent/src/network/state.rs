@@ -4,6 +4,7 @@
 //! gathers the keys which changed since the consumer last looked, so a slow consumer never delays another.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use prost::Message as _;
@@ -63,6 +64,8 @@ struct Shared {
     state: RwLock<NetworkState>,
     /// Entries of a step whose last message has not arrived.
     unfinished: Mutex<Step>,
+    /// The stream that brought the state is still open.
+    is_current: AtomicBool,
     subscribers: Mutex<Vec<std::sync::Weak<Mutex<Changes>>>>,
     revision: watch::Sender<i64>,
     /// Highest revision that a task waits for.
@@ -87,6 +90,7 @@ impl Default for Shared {
         Self {
             state: RwLock::default(),
             unfinished: Mutex::default(),
+            is_current: AtomicBool::new(false),
             subscribers: Mutex::default(),
             revision: watch::Sender::new(0),
             wanted: watch::Sender::new(0),
@@ -126,6 +130,7 @@ impl SharedNetwork {
             let keys = step.entries.into_iter().filter_map(|entry| state.apply(entry));
             changes.keys.extend(keys);
         }
+        self.0.is_current.store(true, Ordering::Relaxed);
         self.tell(&changes);
         self.0.revision.send_replace(message.revision);
         unreadable
@@ -134,6 +139,12 @@ impl SharedNetwork {
     /// Forgets a step that is not finished, because the stream has ended.
     pub(crate) fn interrupted(&self) {
         *lock(&self.0.unfinished) = Step::default();
+        self.0.is_current.store(false, Ordering::Relaxed);
+    }
+
+    /// False while no server tells of changes.
+    pub(crate) fn is_current(&self) -> bool {
+        self.0.is_current.load(Ordering::Relaxed)
     }
 
     /// The state. Hold the guard only briefly: it delays the next change.
@@ -329,5 +340,14 @@ mod tests {
         odd.entries.push(vec![0xff].into());
         assert_eq!(network.receive(odd), 1);
         assert_eq!(names(&network), ["a"]);
+    }
+
+    #[test]
+    fn the_state_is_current_until_its_stream_ends() {
+        let network = SharedNetwork::default();
+        network.receive(NetworkMessage::default());
+        assert!(network.is_current());
+        network.interrupted();
+        assert!(!network.is_current());
     }
 }

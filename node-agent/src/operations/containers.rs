@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use trireme_proto::api::core::v1::{Container, LifecycleHandler};
+use trireme_proto::api::core::v1::{Container, LifecycleHandler, SeLinuxOptions};
 
 /// Reason for which the node ends a pod that it had accepted too early.
 pub(crate) const UNEXPECTED_ADMISSION_ERROR: &str = "UnexpectedAdmissionError";
@@ -69,10 +69,13 @@ impl OperationContext {
         let made = async {
             self.await_policies(order).await?;
             self.check_user(order, &container).await?;
+            self.name_user(&mut container).await?;
             self.tell_missing_isolation(order, &container);
+            self.tell_missing_labels(order, &name);
             self.resolve_variables(order, &mut container).await?;
             container = self.resolve_sub_paths(order, container).await?;
             self.write_hosts_file(order, &container)?;
+            self.make_mount_places(order, &container)?;
             self.provide_devices(order, &mut container).await?;
             let created = self.runtime.create_container(sandbox_id, sandbox, &container).await;
             created.map_err(of_runtime("CreateContainerError"))
@@ -138,7 +141,9 @@ impl OperationContext {
         let image = image.map_err(of_runtime("ImageInspectError"))?;
         let problem = match image.map(|image| image.user) {
             Some(ImageUser::Id(0)) => "image will run as root".to_owned(),
-            Some(ImageUser::Id(_)) => return Ok(()),
+            Some(ImageUser::Id(id)) if (1..=i64::from(i32::MAX)).contains(&id) => return Ok(()),
+            // Some runtimes keep the lower 32 bits, which can be root's id (CVE-2024-40635).
+            Some(ImageUser::Id(id)) => format!("image has an invalid user id ({id})"),
             Some(ImageUser::Name(user)) => {
                 format!("image has non-numeric user ({user}), cannot verify user is non-root")
             }
@@ -149,6 +154,21 @@ impl OperationContext {
             order.identity, container.name
         );
         Err(failure("CreateContainerConfigError", message))
+    }
+
+    /// Names the image's user for a container that sets only its group. Runtimes refuse a group without a user.
+    async fn name_user(&self, container: &mut ContainerConfig) -> Result<(), OrderFailure> {
+        let security = &mut container.security;
+        if security.run_as_group.is_none() || security.run_as_user.is_some() || !self.node.isolates_files() {
+            return Ok(());
+        }
+        let image = self.runtime.image(&container.image).await;
+        match image.map_err(of_runtime("ImageInspectError"))?.map(|image| image.user) {
+            Some(ImageUser::Id(id)) => security.run_as_user = Some(id),
+            Some(ImageUser::Name(name)) => security.run_as_user_name = name,
+            None => {}
+        }
+        Ok(())
     }
 
     /// Warns that profiles are not applied to plain processes. Most pods ask for the runtime's default profile, so they
@@ -167,6 +187,30 @@ impl OperationContext {
                 let event = PodEvent::warning("SecurityProfileNotApplied", message);
                 self.tell_of(order, &container.name, event);
             }
+        }
+    }
+
+    /// Warns that SELinux labels are not applied. Many charts name some for hosts that may need them, so the pod runs anyway.
+    fn tell_missing_labels(&self, order: &Order, name: &str) {
+        let of_container = || {
+            order
+                .container(name)?
+                .security_context
+                .as_ref()?
+                .se_linux_options
+                .as_ref()
+        };
+        let of_pod = || {
+            spec_of(order.pod.as_ref()?)
+                .security_context
+                .as_ref()?
+                .se_linux_options
+                .as_ref()
+        };
+        let options = of_container().or_else(of_pod);
+        if options.is_some_and(|options| *options != SeLinuxOptions::default()) {
+            let message = "seLinuxOptions is not applied: Trireme sets no SELinux labels".to_owned();
+            self.tell_of(order, name, PodEvent::warning("SecurityProfileNotApplied", message));
         }
     }
 
@@ -326,17 +370,17 @@ impl OperationContext {
 
     /// Writes the pod's hosts file. Changes it in place, because running containers have the file itself mounted.
     fn write_hosts_file(&self, order: &Order, container: &ContainerConfig) -> Result<(), OrderFailure> {
-        let mount = container
-            .mounts
-            .iter()
-            .find(|mount| mount.volume == hosts::FILE_NAME && mount.container_path == hosts::CONTAINER_PATH);
+        // Only the path identifies the file: a volume of the pod can have any name, and be a file of the host.
+        let directory = self.layout.pod(&order.identity.uid).ok();
+        let own = directory.map(|directory| directory.join(hosts::FILE_NAME));
+        let mut mounts = container.mounts.iter();
+        let mount = mounts.find(|mount| Some(&mount.host_path) == own.as_ref());
         let (Some(mount), Some(pod)) = (mount, &order.pod) else {
             return Ok(());
         };
         let of_host = std::fs::read_to_string(hosts::CONTAINER_PATH).unwrap_or_default();
-        let content = hosts::content(pod, &order.pod_addresses, &of_host);
-        let unchanged = std::fs::read_to_string(&mount.host_path).is_ok_and(|present| present == content);
-        if unchanged {
+        let content = hosts::content(pod, &order.pod_addresses, &self.cluster_domain(), &of_host);
+        if volume::holds(&mount.host_path, content.as_bytes()) {
             return Ok(());
         }
         volume::write_in_place(&mount.host_path, content.as_bytes()).map_err(|error| {
@@ -344,6 +388,16 @@ impl OperationContext {
                 "CreateContainerConfigError",
                 format!("cannot write the pod's hosts file: {error}"),
             )
+        })
+    }
+
+    fn make_mount_places(&self, order: &Order, container: &ContainerConfig) -> Result<(), OrderFailure> {
+        let Some(pod) = order.pod.as_ref().filter(|_| self.node.mounts_volumes()) else {
+            return Ok(());
+        };
+        volume::nested::make_places(spec_of(pod), &container.mounts).map_err(|error| {
+            let message = format!("cannot make the place for a volume within another one: {error}");
+            failure("CreateContainerConfigError", message)
         })
     }
 

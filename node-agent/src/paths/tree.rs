@@ -15,7 +15,7 @@ const DEPTH_MAX: usize = 64;
 /// Removes a directory and everything in it. A missing directory is fine.
 ///
 /// # Errors
-/// Fails if something is mounted there, because that may be a directory of the host. What is mounted stays untouched.
+/// Fails if something is mounted there, because that may be a directory of the host. The mounted files stay untouched.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(io::Error::from(io::ErrorKind::InvalidInput));

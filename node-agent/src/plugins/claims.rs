@@ -289,7 +289,7 @@ impl Claims {
         records.flat_map(|record| &record.pods).cloned().collect()
     }
 
-    /// Gives back the claims of pods that have ended. What fails is tried again later.
+    /// Gives back the claims of pods that have ended. A failed release is retried later.
     pub(crate) async fn release(&self, pods: &[String]) {
         // Another call does the same already.
         let Ok(_working) = self.shared.working.try_lock() else {

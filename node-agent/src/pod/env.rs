@@ -17,10 +17,44 @@ use trireme_proto::api::core::v1::{
 #[error("{0}")]
 pub(crate) struct ConfigProblem(pub(crate) String);
 
+/// Bytes that references may still yield. A small pod can name a large value thousands of times, and would use up the agent's memory.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    what: &'static str,
+    max_bytes: usize,
+    spent_bytes: usize,
+}
+
+impl Budget {
+    /// `what` is the subject of the error, in the plural.
+    pub(crate) fn new(what: &'static str, max_bytes: usize) -> Self {
+        Self {
+            what,
+            max_bytes,
+            spent_bytes: 0,
+        }
+    }
+
+    /// Counts bytes, and fails once they are too many.
+    pub(crate) fn spend(&mut self, bytes: usize) -> Result<(), ConfigProblem> {
+        self.spent_bytes = self.spent_bytes.saturating_add(bytes);
+        if self.spent_bytes > self.max_bytes {
+            let (what, mebibytes) = (self.what, self.max_bytes >> 20);
+            return Err(ConfigProblem(format!(
+                "{what} are larger than {mebibytes} MiB together"
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Memory that a variable takes beside its name and value, in bytes.
+const VARIABLE_BYTES: usize = size_of::<(String, String)>();
+
 /// Variables that are known only when the container starts.
 #[derive(Debug, Default)]
 pub(crate) struct StartVariables {
-    /// Those that tell where services are. What the container's own configuration says counts more.
+    /// Those that tell where services are. The container's own variables take precedence.
     pub(crate) services: Vec<(String, String)>,
     /// Files with variables.
     pub(crate) files: EnvFiles,
@@ -48,8 +82,15 @@ pub(crate) fn resolve(context: &Context<'_>, container: &Container) -> Result<Ve
     let services = context.at_start.map(|variables| variables.services.as_slice());
     let mut variables = services.unwrap_or_default().to_vec();
     let mut known: BTreeMap<String, String> = variables.iter().cloned().collect();
+    let mut budget = Budget::new("the container's variables", limits::EXPANDED_WORDS_MAX_BYTES);
     for source in &container.env_from {
-        for (name, value) in from_source(context, source)? {
+        for (key, value) in from_source(context, source)? {
+            let name = format!("{}{key}", source.prefix);
+            budget.spend(VARIABLE_BYTES + name.len() + value.len())?;
+            // Skip keys that are not valid variable names, as Kubernetes does.
+            if name.is_empty() || name.contains(['=', '\0']) {
+                continue;
+            }
             known.insert(name.clone(), value.clone());
             variables.push((name, value));
         }
@@ -58,6 +99,7 @@ pub(crate) fn resolve(context: &Context<'_>, container: &Container) -> Result<Ve
         let Some(value) = value_of(context, container, variable, &known)? else {
             continue;
         };
+        budget.spend(VARIABLE_BYTES + variable.name.len() + value.len())?;
         known.insert(variable.name.clone(), value.clone());
         variables.push((variable.name.clone(), value));
     }
@@ -67,21 +109,48 @@ pub(crate) fn resolve(context: &Context<'_>, container: &Container) -> Result<Ve
     variables.reverse();
     variables.retain(|(name, _)| seen.insert(name.clone()));
     variables.reverse();
+    check_values(&variables)?;
     Ok(variables)
 }
 
+/// Refuses values that no program can get. A runtime refuses them, too, but can quote a Secret in the pod's status and events.
+fn check_values(variables: &[(String, String)]) -> Result<(), ConfigProblem> {
+    match variables.iter().find(|(_, value)| value.contains('\0')) {
+        Some((name, _)) => Err(ConfigProblem(format!("variable {name:?} contains a null byte"))),
+        None => Ok(()),
+    }
+}
+
 /// Expands `$(NAME)` in a word of the command line. Unknown names stay unchanged, and `$$(NAME)` becomes `$(NAME)`.
-pub(crate) fn expand(text: &str, known: &BTreeMap<String, String>) -> Result<String, ConfigProblem> {
+fn expand(text: &str, known: &BTreeMap<String, String>) -> Result<String, ConfigProblem> {
     expand_with(text, |name| Ok(known.get(name).map(String::as_str)))
+}
+
+/// Expands all words of a command line.
+pub(crate) fn expand_all(words: &[String], known: &BTreeMap<String, String>) -> Result<Vec<String>, ConfigProblem> {
+    let mut budget = Budget::new("the words of a command", limits::EXPANDED_WORDS_MAX_BYTES);
+    let mut expanded = Vec::with_capacity(words.len());
+    for word in words {
+        let word = expand(word, known)?;
+        budget.spend(word.len())?;
+        expanded.push(word);
+    }
+    Ok(expanded)
 }
 
 /// Expands a path, as [`expand`] does. Without a value for every name, it would be the path of something else.
 pub(crate) fn expand_path(text: &str, known: &BTreeMap<String, String>) -> Result<String, ConfigProblem> {
-    expand_with(text, |name| {
+    let path = expand_with(text, |name| {
         let value = known.get(name).filter(|value| !value.is_empty());
         let missing = || ConfigProblem(format!("{text:?} needs a value for the variable {name:?}"));
         value.map(|value| Some(value.as_str())).ok_or_else(missing)
-    })
+    })?;
+    if path.len() > limits::EXPANDED_PATH_MAX_BYTES {
+        return Err(ConfigProblem(format!(
+            "{text:?} is too long for a path after its references are expanded"
+        )));
+    }
+    Ok(path)
 }
 
 fn expand_with<'a>(
@@ -122,8 +191,9 @@ fn expand_with<'a>(
     Ok(result)
 }
 
+/// Returns the keys and values of a source, without its prefix.
 fn from_source(context: &Context<'_>, source: &EnvFromSource) -> Result<Vec<(String, String)>, ConfigProblem> {
-    let mut pairs = Vec::new();
+    let mut pairs: Vec<(String, String)> = Vec::new();
     if let Some(reference) = &source.config_map_ref {
         let name = reference
             .local_object_reference
@@ -157,12 +227,6 @@ fn from_source(context: &Context<'_>, source: &EnvFromSource) -> Result<Vec<(Str
             None => return Err(missing("secret", name)),
         }
     }
-    let mut pairs: Vec<(String, String)> = pairs
-        .into_iter()
-        .map(|(key, value)| (format!("{}{key}", source.prefix), value))
-        .collect();
-    // Skip keys that are not valid variable names, as Kubernetes does.
-    pairs.retain(|(name, _)| !name.is_empty() && !name.contains(['=', '\0']));
     pairs.sort();
     Ok(pairs)
 }
@@ -295,9 +359,24 @@ fn listing<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> String 
     let ordered: BTreeMap<&String, &String> = pairs.collect();
     ordered
         .iter()
-        .map(|(key, value)| format!("{key}={value:?}"))
+        .map(|(key, value)| format!("{key}={}", quoted(value)))
         .collect::<Vec<_>>()
         .join("\n")
+}
+
+/// Quotes a value with Go's escapes, because programs read these files with `strconv.Unquote`.
+fn quoted(value: &str) -> String {
+    let mut text = String::from('"');
+    for letter in value.chars() {
+        match letter {
+            '"' | '\\' | '\n' | '\r' | '\t' => text.extend(letter.escape_default()),
+            _ if letter.is_ascii_control() => text.push_str(&format!("\\x{:02x}", u32::from(letter))),
+            _ if letter.is_control() => text.push_str(&format!("\\u{:04x}", u32::from(letter))),
+            _ => text.push(letter),
+        }
+    }
+    text.push('"');
+    text
 }
 
 /// Returns a container's limit or request, divided by the selector's divisor and rounded up.
@@ -330,12 +409,13 @@ pub(crate) fn resource_value(
         "requests" => resources.requests.get(resource),
         _ => return Err(unsupported()),
     };
-    // Without a limit, what the node has for pods counts. Without a request, zero.
-    let milli_value = match (quantity.and_then(quantity_value), resource) {
-        (Some(value), _) => value,
-        (None, _) if is_limit => context.node.allocatable.get(resource).copied().unwrap_or(0),
-        (None, _) => 0,
-    };
+    // Without a limit, that of the pod counts, or else what the node has for pods. A limit of zero is none.
+    let is_set = |value: &i128| *value > 0;
+    let of_pod = spec.and_then(|spec| spec.resources.as_ref()?.limits.get(resource));
+    let of_node = context.node.allocatable.get(resource).copied();
+    let inherited = of_pod.and_then(quantity_value).filter(is_set).or(of_node);
+    let own = quantity.and_then(quantity_value).filter(is_set);
+    let milli_value = own.or(inherited.filter(|_| is_limit)).unwrap_or(0);
     let divisor = selector
         .divisor
         .as_ref()
@@ -373,5 +453,26 @@ mod tests {
     fn expansion_is_bounded() {
         let known = BTreeMap::from([("A".to_owned(), "x".repeat(limits::EXPANDED_VALUE_MAX_BYTES))]);
         assert!(expand("$(A)$(A)", &known).is_err());
+        let words = vec!["$(A)".to_owned(); limits::EXPANDED_WORDS_MAX_BYTES / limits::EXPANDED_VALUE_MAX_BYTES + 1];
+        assert!(expand_all(&words[1..], &known).is_ok());
+        assert!(expand_all(&words, &known).is_err());
+        let path = "x".repeat(limits::EXPANDED_PATH_MAX_BYTES + 1);
+        assert!(expand_path(&path[1..], &known).is_ok());
+        assert!(expand_path(&path, &known).is_err());
+    }
+
+    #[test]
+    fn a_null_byte_is_refused_without_showing_the_value() {
+        let check = |value: &str| check_values(&[("KEY".to_owned(), value.to_owned())]);
+        assert_eq!(check("a\nb"), Ok(()));
+        assert_eq!(check("a\0b").unwrap_err().0, "variable \"KEY\" contains a null byte");
+    }
+
+    #[test]
+    fn values_are_quoted_as_in_go() {
+        assert_eq!(
+            quoted("a\"\\\n'\u{1b}\u{85}e\u{301}"),
+            "\"a\\\"\\\\\\n'\\x1b\\u0085e\u{301}\""
+        );
     }
 }

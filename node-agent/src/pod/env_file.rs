@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// Texts of the files that a container's variables refer to, by volume and path. An error says why a file cannot be read.
 pub(crate) type EnvFiles = BTreeMap<(String, String), Result<String, String>>;
 
-/// Returns the value of a variable, as in Kubernetes. What follows its first assignment does not count.
+/// Returns the value of a variable, as in Kubernetes. Only its first assignment counts.
 pub(crate) fn find(text: &str, key: &str) -> Result<Option<String>, String> {
     let mut lines = text.lines().zip(1..);
     while let Some((line, number)) = lines.next() {

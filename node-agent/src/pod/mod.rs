@@ -88,6 +88,8 @@ pub(crate) struct NodeFacts {
     pub(crate) features: RuntimeFeatures,
     /// Host ids for pods with users of their own.
     pub(crate) user_ids: Range<u32>,
+    /// Kernel settings that pods may change beside the safe ones.
+    pub(crate) unsafe_sysctls: Vec<String>,
 }
 
 impl NodeFacts {
@@ -268,6 +270,22 @@ impl Operation {
             Self::RemoveSandbox { .. } => "remove_podsandbox",
             Self::PrepareVolumes | Self::ReleaseVolumes | Self::RemoveData => return None,
         })
+    }
+
+    /// Returns true if the runtime may list other sandboxes or containers afterwards.
+    pub(crate) fn changes_inventory(&self) -> bool {
+        match self {
+            Self::RunSandbox(_)
+            | Self::RunContainer { .. }
+            | Self::StartContainer { .. }
+            | Self::StopContainers { .. }
+            | Self::Resize(_)
+            | Self::StopSandbox { .. }
+            | Self::RemoveContainer { .. }
+            | Self::RemoveSandbox { .. }
+            | Self::RemoveData => true,
+            Self::PrepareVolumes | Self::EnsureImage { .. } | Self::ReleaseVolumes => false,
+        }
     }
 
     /// True for what ends or removes, and makes nothing.

@@ -48,8 +48,8 @@ impl QosClass {
         let containers = all_containers(spec).map(|container| container.resources.as_ref().unwrap_or(&empty));
         // Amounts for the whole pod take the place of its containers'.
         let counted: Vec<&ResourceRequirements> = match &spec.resources {
-            Some(of_pod) => vec![of_pod],
-            None => containers.collect(),
+            Some(of_pod) if !of_pod.requests.is_empty() || !of_pod.limits.is_empty() => vec![of_pod],
+            _ => containers.collect(),
         };
         let (mut is_guaranteed, mut is_best_effort) = (true, true);
         for requirements in counted {
@@ -325,6 +325,8 @@ mod tests {
             ..PodSpec::default()
         };
         assert_eq!(limits(&spec), Amounts::from([("memory".to_owned(), 50 * MEBIBYTE)]));
+        spec.resources = Some(ResourceRequirements::default());
+        assert_eq!(QosClass::of(&spec).name(), "Burstable");
         spec.resources = container(&[], &[("cpu", "2")]).resources;
         assert_eq!(limits(&spec)["cpu"], 2_000);
     }

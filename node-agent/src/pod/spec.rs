@@ -11,6 +11,7 @@ use crate::runtime::{
     ContainerConfig, ContainerState, Device, Mount, PortMapping, Propagation, Resources, SandboxConfig, Security,
     SecurityProfile, TerminationMessage,
 };
+use crate::volume::nested::is_written_by_agent;
 use crate::volume::persistent::{self, Place};
 use prost::Message as _;
 use std::collections::BTreeMap;
@@ -23,6 +24,10 @@ use trireme_proto::api::core::v1::{
 
 /// Maximum length of a host name, in bytes.
 const HOSTNAME_MAX_BYTES: usize = 63;
+/// Directory in a pod's directory with the termination messages, by container.
+pub(crate) const TERMINATION_DIRECTORY: &str = "termination";
+/// Annotation in which `kubectl apply` keeps a copy of the manifest.
+const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Directory of `Localhost` profiles. It is the kubelet's, because operators install them there.
 const SECCOMP_DIRECTORY: &str = "/var/lib/kubelet/seccomp";
 
@@ -74,6 +79,13 @@ pub(crate) fn sandbox_config(input: &Input<'_>, pod: &Pod, attempt: u32) -> Sand
             .unwrap_or(false)
     };
     let sysctls = spec.security_context.iter().flat_map(|security| &security.sysctls);
+    let mut annotations = pod
+        .metadata
+        .as_ref()
+        .map(|meta| meta.annotations.clone())
+        .unwrap_or_default();
+    // It is large, and the runtime repeats the annotations in every list.
+    annotations.remove(LAST_APPLIED_ANNOTATION);
     SandboxConfig {
         pod: input.identity.clone(),
         attempt,
@@ -91,6 +103,7 @@ pub(crate) fn sandbox_config(input: &Input<'_>, pod: &Pod, attempt: u32) -> Sand
         } else {
             lasting_containers(spec).flat_map(host_ports).collect()
         },
+        annotations,
         sysctls: sysctls
             .map(|sysctl| (sysctl.name.clone(), sysctl.value.clone()))
             .collect(),
@@ -158,6 +171,8 @@ pub(crate) struct Words {
     pub(crate) env: Vec<(String, String)>,
     pub(crate) command: Vec<String>,
     pub(crate) args: Vec<String>,
+    /// The environment by name.
+    known: BTreeMap<String, String>,
 }
 
 impl Words {
@@ -165,20 +180,17 @@ impl Words {
     pub(crate) fn of(context: &Context<'_>, container: &Container) -> Result<Self, ConfigProblem> {
         let env = env::resolve(context, container)?;
         let known: BTreeMap<String, String> = env.iter().cloned().collect();
-        let expand_all = |words: &[String]| -> Result<Vec<String>, ConfigProblem> {
-            words.iter().map(|word| env::expand(word, &known)).collect()
-        };
         Ok(Self {
-            command: expand_all(&container.command)?,
-            args: expand_all(&container.args)?,
+            command: env::expand_all(&container.command, &known)?,
+            args: env::expand_all(&container.args, &known)?,
             env,
+            known,
         })
     }
 
     /// Returns the part of the volume that the container sees.
     pub(crate) fn sub_path(&self, mount: &VolumeMount) -> Result<PathBuf, ConfigProblem> {
-        let known: BTreeMap<String, String> = self.env.iter().cloned().collect();
-        valid_sub_path(mount, &env::expand_path(&mount.sub_path_expr, &known)?)
+        valid_sub_path(mount, &env::expand_path(&mount.sub_path_expr, &self.known)?)
     }
 }
 
@@ -333,7 +345,7 @@ fn termination_message(
     }
     let unsafe_name = |error: crate::paths::UnsafePath| ConfigProblem(error.to_string());
     let pod = input.node.layout.pod(&input.identity.uid).map_err(unsafe_name)?;
-    let directory = join_component(&pod.join("termination"), &container.name).map_err(unsafe_name)?;
+    let directory = join_component(&pod.join(TERMINATION_DIRECTORY), &container.name).map_err(unsafe_name)?;
     Ok(Some(TerminationMessage {
         container_path: path.to_owned(),
         host_path: directory.join(attempt.to_string()),
@@ -383,13 +395,11 @@ fn volume_path(input: &Input<'_>, volume: &Volume) -> Result<PathBuf, ConfigProb
 }
 
 fn is_never_written(volume: &Volume) -> bool {
-    volume.volume_source.as_ref().is_some_and(|source| {
-        source.image.is_some()
-            || source.config_map.is_some()
-            || source.secret.is_some()
-            || source.downward_api.is_some()
-            || source.projected.is_some()
-    })
+    let is_image = volume
+        .volume_source
+        .as_ref()
+        .is_some_and(|source| source.image.is_some());
+    is_image || is_written_by_agent(volume)
 }
 
 /// Returns the limits of a container.
@@ -465,6 +475,7 @@ fn security(pod: &Pod, container: &Container, isolates: bool) -> Result<Security
         privileged,
         read_only_root: own.read_only_root_filesystem.unwrap_or(false),
         run_as_user,
+        run_as_user_name: String::new(),
         run_as_non_root: must_not_be_root,
         seccomp,
         app_armor: app_armor.transpose()?,

@@ -183,16 +183,17 @@ impl Builder<'_> {
         let last = entry.and_then(|entry| entry.last.as_ref());
         let previous = entry.and_then(|entry| entry.previous.as_ref());
         match newest_run(self.journal, &self.input.observed.containers, &container.name) {
-            Run::Never => status.state = Some(self.waiting_state(container, is_init)),
+            Run::Never => status.state = Some(self.waiting_state(container)),
             Run::Created(_) => {
-                status.state = Some(self.waiting_state(container, is_init));
+                status.state = Some(self.waiting_state(container));
                 status.last_state = last.map(|end| self.terminated_state(end));
             }
             Run::Running(info) => {
                 let verdict = self.input.observed.probes.get(&info.id);
                 let has_startup = container.startup_probe.is_some();
                 let has_readiness = container.readiness_probe.is_some();
-                let is_started = !has_startup || verdict.is_some_and(|verdict| verdict.started);
+                let awaits_hook = self.journal.pending_hooks.get(&container.name) == Some(&info.attempt);
+                let is_started = !awaits_hook && (!has_startup || verdict.is_some_and(|verdict| verdict.started));
                 let is_ready = is_started && (!has_readiness || verdict.is_some_and(|verdict| verdict.ready));
                 status.started = Some(is_started);
                 status.ready = is_ready && (!is_init || is_sidecar(container));
@@ -211,7 +212,7 @@ impl Builder<'_> {
                 status.image_id.clone_from(&end.image_id);
                 let runs_again = self.waiting.contains_key(&container.name) || end.attempt < floor;
                 if runs_again && self.journal.finished.is_none() {
-                    status.state = Some(self.waiting_state(container, is_init));
+                    status.state = Some(self.waiting_state(container));
                     status.last_state = Some(self.terminated_state(end));
                 } else {
                     status.ready = is_init && !is_sidecar(container) && exit_code_of_init(end) == 0;
@@ -251,10 +252,10 @@ impl Builder<'_> {
         }
     }
 
-    fn waiting_state(&self, container: &Container, is_init: bool) -> ContainerState {
+    fn waiting_state(&self, container: &Container) -> ContainerState {
         let (reason, message) = match self.waiting.get(&container.name) {
             Some(waiting) => (waiting.reason, waiting.message.clone()),
-            None if is_init || self.journal.initialized || self.spec.init_containers.is_empty() => {
+            None if self.journal.initialized || self.spec.init_containers.is_empty() => {
                 ("ContainerCreating", String::new())
             }
             None => ("PodInitializing", String::new()),
@@ -350,7 +351,7 @@ impl Builder<'_> {
         truths.push(("ContainersReady", is_ready, reason, message));
         truths.push(("PodScheduled", true, "", String::new()));
         let ended = self.journal.ended_by_node.as_ref().filter(|_| self.end().is_some());
-        if let Some(ended) = ended.filter(|ended| ended.grace_seconds.is_some()) {
+        if let Some(ended) = ended.filter(|ended| ended.grace_seconds.is_some() && !ended.is_own_fault) {
             let (kind, reason) = ("DisruptionTarget", "TerminationByKubelet");
             truths.push((kind, true, reason, ended.message.clone()));
         }

@@ -87,6 +87,7 @@ impl World {
             labels: std::collections::BTreeMap::new(),
             features: RuntimeFeatures::default(),
             user_ids: 0..0,
+            unsafe_sysctls: Vec::new(),
         };
         Self {
             pod: Some(pod),
@@ -566,7 +567,7 @@ fn init_containers_run_in_order_before_the_others() {
     );
     assert_eq!(
         world.summary(),
-        "Pending, i1:Running x0, i2:ContainerCreating x0, main:PodInitializing x0"
+        "Pending, i1:Running x0, i2:PodInitializing x0, main:PodInitializing x0"
     );
     assert_eq!(world.condition("Initialized"), "False ContainersNotInitialized");
     world.exit("i1", 1);
@@ -633,7 +634,9 @@ fn a_start_hook_runs_again_if_its_agent_ended_first() {
     let saved = world.plan().journal;
     assert_eq!(world.step(), "run a 0");
     world.observed.journal = saved;
+    assert!(!world.status().container_statuses[0].ready, "its hook has not ended");
     assert_eq!(world.settle(), ["start a", "image IfNotPresent", "run b 0"]);
+    assert!(world.status().container_statuses[0].ready);
 }
 
 #[test]
@@ -1111,6 +1114,27 @@ fn probes_decide_readiness_and_restarts() {
 }
 
 #[test]
+fn an_interrupted_container_has_not_succeeded_although_it_ends_well() {
+    let causes: [fn(&mut Observed); 2] = [
+        |observed| {
+            let id = observed.containers[0].id.clone();
+            observed.probes.entry(id).or_default().must_restart = true;
+        },
+        |observed| observed.sandboxes[0].state = SandboxState::NotReady,
+    ];
+    for cause in causes {
+        let mut world = World::new(mk_pod("OnFailure", vec![mk_container("a")]));
+        world.settle();
+        cause(&mut world.observed);
+        world.settle();
+        assert_eq!(world.summary(), "Running, a:Running x1 ready");
+        world.exit("a", 0);
+        world.settle();
+        assert_eq!(world.status().phase, "Succeeded");
+    }
+}
+
+#[test]
 fn an_active_deadline_ends_the_pod() {
     let mut pod = mk_pod("Always", vec![mk_container("a")]);
     pod.spec.as_mut().unwrap().active_deadline_seconds = Some(60);
@@ -1174,11 +1198,7 @@ fn a_terminal_phase_follows_the_end_of_the_last_container() {
 #[test]
 fn a_refused_pod_has_failed_without_a_start() {
     let mut world = World::new(mk_pod("Always", vec![mk_container("a")]));
-    world.observed.ended_by_node = Some(EndedByNode {
-        reason: "OutOfcpu".to_owned(),
-        message: "too small".to_owned(),
-        grace_seconds: None,
-    });
+    world.observed.ended_by_node = Some(EndedByNode::refused("OutOfcpu", "too small".to_owned()));
     assert!(world.settle().is_empty());
     let status = world.status();
     assert_eq!((status.phase.as_str(), status.reason.as_str()), ("Failed", "OutOfcpu"));
@@ -1196,6 +1216,28 @@ fn an_evicted_pod_ends_quickly_and_says_who_ended_it() {
     let target = world.condition("DisruptionTarget");
     assert_eq!(target, "True TerminationByKubelet");
     assert_eq!(world.status().reason, "Evicted");
+}
+
+/// A Job that ignores disruptions would otherwise run such a pod for ever.
+#[test]
+fn a_pod_above_its_own_limit_is_not_disrupted() {
+    let mut world = World::new(mk_pod("Always", vec![mk_container("a")]));
+    world.settle();
+    world.observed.ended_by_node = Some(EndedByNode::over_limit("too much".to_owned(), 1));
+    world.settle();
+    let status = world.status();
+    assert_eq!((status.phase.as_str(), status.reason.as_str()), ("Failed", "Evicted"));
+    assert!(status.conditions.iter().all(|found| found.r#type != "DisruptionTarget"));
+}
+
+#[test]
+fn an_eviction_shortens_the_grace_period_of_a_deleted_pod() {
+    let mut world = World::new(mk_pod("Always", vec![mk_container("a")]));
+    world.settle();
+    world.delete(3_600);
+    world.observed.journal = world.plan().journal;
+    world.observed.ended_by_node = Some(EndedByNode::evicted("too much".to_owned(), 1));
+    assert_eq!(world.step(), "stop a in 1 s");
 }
 
 #[test]
@@ -1663,6 +1705,22 @@ fn a_pod_waits_for_its_runtime_class() {
 }
 
 #[test]
+fn a_sandbox_has_the_annotations_of_its_pod() {
+    let mut pod = mk_pod("Always", vec![mk_container("a")]);
+    let limit = "kubernetes.io/egress-bandwidth";
+    for key in [limit, "kubectl.kubernetes.io/last-applied-configuration"] {
+        let annotations = &mut pod.metadata.as_mut().unwrap().annotations;
+        annotations.insert(key.to_owned(), "1M".to_owned());
+    }
+    let mut world = World::new(pod);
+    assert_eq!(world.step(), "volumes");
+    let Some(Operation::RunSandbox(config)) = world.plan().operation else {
+        panic!("{:?}", world.plan().operation);
+    };
+    assert_eq!(config.annotations.keys().collect::<Vec<_>>(), [limit]);
+}
+
+#[test]
 fn a_container_has_a_restart_policy_of_its_own() {
     let again = Container {
         restart_policy: Some("OnFailure".to_owned()),
@@ -1751,4 +1809,66 @@ fn containers_start_in_order_while_their_images_are_pulled_together() {
     let steps = world.settle();
     let runs: Vec<&String> = steps.iter().filter(|step| step.starts_with("run")).collect();
     assert_eq!(runs, ["run b 0", "run c 0"]);
+}
+
+#[test]
+fn variables_that_multiply_a_value_are_refused() {
+    let variable = |name: String, value: String| EnvVar {
+        name,
+        value,
+        ..EnvVar::default()
+    };
+    let large = variable("A".to_owned(), "x".repeat(crate::limits::EXPANDED_WORDS_MAX_BYTES / 16));
+    let copies = (0..16).map(|number| variable(format!("B{number}"), "$(A)".to_owned()));
+    let container = Container {
+        env: std::iter::once(large).chain(copies).collect(),
+        ..mk_container("a")
+    };
+    let mut world = World::new(mk_pod("Always", vec![container]));
+    for _ in 0..3 {
+        world.step();
+    }
+    let status = world.plan().status.unwrap().container_statuses.remove(0);
+    let message = status.state.unwrap().waiting.unwrap().message;
+    assert_eq!(message, "the container's variables are larger than 8 MiB together");
+}
+
+#[test]
+fn a_container_without_a_limit_is_told_that_of_its_pod() {
+    use trireme_proto::api::core::v1::{ResourceFieldSelector, ResourceRequirements};
+    use trireme_proto::api::meta::v1::Quantity;
+
+    let limited = |amount: &str| ResourceRequirements {
+        limits: [(
+            "memory".to_owned(),
+            Quantity {
+                string: amount.to_owned(),
+            },
+        )]
+        .into(),
+        ..ResourceRequirements::default()
+    };
+    let mut world = World::new(mk_pod("Always", Vec::new()));
+    world.node.allocatable.insert("memory".to_owned(), 9_000);
+    let selector = ResourceFieldSelector {
+        resource: "limits.memory".to_owned(),
+        ..ResourceFieldSelector::default()
+    };
+    for (own, of_pod, expected) in [("3", "5", "3"), ("0", "5", "5"), ("0", "0", "9")] {
+        let container = Container {
+            resources: Some(limited(own)),
+            ..mk_container("a")
+        };
+        let mut pod = mk_pod("Always", Vec::new());
+        pod.spec.as_mut().unwrap().resources = Some(limited(of_pod));
+        let context = super::env::Context {
+            pod: &pod,
+            references: &world.references,
+            node: &world.node,
+            pod_addresses: &[],
+            at_start: None,
+        };
+        let value = super::env::resource_value(&context, Some(&container), &selector);
+        assert_eq!(value.unwrap(), expected, "{own} {of_pod}");
+    }
 }

@@ -15,8 +15,10 @@ const MEDIUM_MEMORY: &str = "Memory";
 pub(crate) struct PodDisk {
     /// By volume. Volumes that outlive the pod do not count.
     pub(crate) volumes: BTreeMap<String, DiskUse>,
-    /// Logs and changed files of the image, by container.
+    /// Logs, changed files of the image, and volumes that the image declares, by container.
     pub(crate) containers: BTreeMap<String, DiskUse>,
+    /// Files to which all containers can write, such as `/etc/hosts`.
+    pub(crate) shared: DiskUse,
 }
 
 impl PodDisk {
@@ -30,10 +32,7 @@ impl PodDisk {
         };
         let on_disk = self.volumes.iter().filter(|(name, _)| is_on_disk(name));
         let all = on_disk.map(|(_, used)| used).chain(self.containers.values());
-        all.fold(DiskUse::default(), |sum, used| DiskUse {
-            bytes: sum.bytes.saturating_add(used.bytes),
-            inodes: sum.inodes.saturating_add(used.inodes),
-        })
+        all.copied().fold(self.shared, DiskUse::plus)
     }
 }
 
@@ -79,14 +78,17 @@ pub(crate) fn excess(pod: &Pod, disk: &PodDisk) -> Option<String> {
             "Pod ephemeral local storage usage exceeds the total limit of containers {text}. "
         ));
     }
-    spec.containers.iter().find_map(|container| {
-        let limit = container_limits(container).get(RESOURCE).map(in_bytes)?;
-        let used = disk.containers.get(&container.name)?.bytes;
-        is_over(used, limit).then(|| {
-            let (name, text) = (&container.name, bytes(limit).to_string());
-            format!("Container {name} exceeded its local ephemeral storage limit {text:?}. ")
+    spec.containers
+        .iter()
+        .chain(&spec.init_containers)
+        .find_map(|container| {
+            let limit = container_limits(container).get(RESOURCE).map(in_bytes)?;
+            let used = disk.containers.get(&container.name)?.bytes;
+            is_over(used, limit).then(|| {
+                let (name, text) = (&container.name, bytes(limit).to_string());
+                format!("Container {name} exceeded its local ephemeral storage limit {text:?}. ")
+            })
         })
-    })
 }
 
 #[cfg(test)]
@@ -169,9 +171,21 @@ mod tests {
             let disk = PodDisk {
                 volumes: [("cache".to_owned(), used(cache)), ("fast".to_owned(), used(fast))].into(),
                 containers: [("a".to_owned(), used(a))].into(),
+                ..PodDisk::default()
             };
             assert_eq!(excess(&pod("100Ki"), &disk).as_deref(), expected);
         }
         assert!(is_limited(&pod("100Ki")) && !is_limited(&Pod::default()));
+    }
+
+    #[test]
+    fn a_sidecar_has_its_own_limit() {
+        let mut pod = pod("100Ki");
+        let spec = pod.spec.as_mut().unwrap();
+        spec.init_containers.push(spec.containers.remove(0));
+        spec.init_containers[0].restart_policy = Some("Always".to_owned());
+        let mut disk = PodDisk::default();
+        disk.containers.entry("a".to_owned()).or_default().bytes = 101 * KIBIBYTE;
+        assert!(excess(&pod, &disk).unwrap().starts_with("Container a exceeded"));
     }
 }

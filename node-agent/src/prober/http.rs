@@ -1,18 +1,17 @@
 //! Sends an HTTP request to a pod. Probes judge the response by its status. For lifecycle hooks, any response will do.
 
+use super::response::Response;
 use super::url::Url;
 use super::{Failure, Pass, connect, host_of, port_number, tls};
 use std::io;
 use std::net::IpAddr;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use trireme_proto::api::core::v1::{Container, HttpGetAction};
 
-/// Length of a response up to the end of its status, such as `HTTP/1.1 200`.
-const STATUS_BYTES: usize = 12;
-/// Largest head of a response that redirects, in bytes.
-const HEAD_MAX_BYTES: usize = 16 * 1024;
 /// Maximum number of requests that follow from redirects, the first one included. It is that of the kubelet.
 const REQUESTS_MAX: usize = 10;
+/// The kubelet's name. Programs recognize probes by it, to let them in or to keep them out of their logs.
+const USER_AGENT: &str = "kube-probe/1.36";
 /// Statuses of responses that redirect.
 const REDIRECTS: [u16; 5] = [301, 302, 303, 307, 308];
 
@@ -76,11 +75,11 @@ async fn get(
         } else {
             exchange(stream, &request).await
         };
-        let head = answered.map_err(|error| broken(&error))?;
-        let status = status_of(&head).ok_or_else(|| broken(&"the response is not HTTP"))?;
-        let location = REDIRECTS.contains(&status).then(|| location_of(&head)).flatten();
+        let response = answered.map_err(|error| broken(&error))?;
+        let status = response.status().ok_or_else(|| broken(&"the response is not HTTP"))?;
+        let location = response.header("location").filter(|_| REDIRECTS.contains(&status));
         let Some(location) = location else { return Ok(status) };
-        let next = url.join(&location);
+        let next = url.join(location);
         let next = next.ok_or_else(|| broken(&format_args!("failed to parse Location header {location:?}")))?;
         if follow == Follow::SameHost && next.host != host {
             return Ok(status);
@@ -91,38 +90,24 @@ async fn get(
     Err(format!("Get \"{url}\": stopped after {REQUESTS_MAX} redirects"))
 }
 
-/// Sends the request and reads the response up to its status, or the whole head if it may redirect.
-async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str) -> io::Result<Vec<u8>> {
+async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str) -> io::Result<Response> {
     stream.write_all(request.as_bytes()).await?;
     stream.flush().await?;
-    let mut head = Vec::with_capacity(STATUS_BYTES);
-    while !is_enough(&head) && stream.read_buf(&mut head).await? > 0 {}
-    Ok(head)
+    Response::read(stream).await
 }
 
-fn is_enough(head: &[u8]) -> bool {
-    let redirects = || status_of(head).is_some_and(|status| REDIRECTS.contains(&status));
-    let has_end = || head.windows(4).any(|bytes| bytes == b"\r\n\r\n");
-    head.len() >= STATUS_BYTES && (!redirects() || has_end() || head.len() >= HEAD_MAX_BYTES)
-}
-
-/// Returns the value of the header `Location`.
-fn location_of(head: &[u8]) -> Option<String> {
-    let head = std::str::from_utf8(head).ok()?;
-    let mut headers = head.split("\r\n").skip(1).take_while(|line| !line.is_empty());
-    headers.find_map(|line| {
-        let (name, value) = line.split_once(':')?;
-        let value = value.trim();
-        (name.eq_ignore_ascii_case("location") && !value.is_empty()).then(|| value.to_owned())
-    })
-}
-
+/// Returns the path as Go sends it: without a fragment, and with spaces and other letters than ASCII escaped.
 fn path_of(http: &HttpGetAction) -> String {
-    if http.path.starts_with('/') {
-        http.path.clone()
-    } else {
-        format!("/{}", http.path)
+    let given = http.path.split('#').next().unwrap_or_default();
+    let mut path = String::from('/');
+    for byte in given.strip_prefix('/').unwrap_or(given).bytes() {
+        if byte == b' ' || !byte.is_ascii() {
+            path.push_str(&format!("%{byte:02X}"));
+        } else {
+            path.push(char::from(byte));
+        }
     }
+    path
 }
 
 /// Formats the request. Refuses or omits text with line breaks. A header in the object replaces the default one, or
@@ -132,7 +117,7 @@ fn request(http: &HttpGetAction, path: &str, authority: &str, has_own_host: bool
     if !is_plain(path) {
         return Err("the path contains a line break".to_owned());
     }
-    let usual = [("Host", authority), ("User-Agent", "trireme-probe"), ("Accept", "*/*")];
+    let usual = [("Host", authority), ("User-Agent", USER_AGENT), ("Accept", "*/*")];
     let is_usual = |name: &str| usual.iter().any(|(usual, _)| usual.eq_ignore_ascii_case(name));
     let is_given = |name: &str| {
         let mut given = http.http_headers.iter();
@@ -153,16 +138,6 @@ fn request(http: &HttpGetAction, path: &str, authority: &str, has_own_host: bool
     }
     request.push_str("\r\n");
     Ok(request)
-}
-
-/// Parses the status in the first line of a response.
-fn status_of(head: &[u8]) -> Option<u16> {
-    std::str::from_utf8(head.get(..STATUS_BYTES)?)
-        .ok()?
-        .strip_prefix("HTTP/1.")?
-        .get(2..5)?
-        .parse()
-        .ok()
 }
 
 #[cfg(test)]
@@ -189,7 +164,7 @@ mod tests {
     fn a_header_of_the_object_takes_the_place_of_the_usual_one() {
         assert_eq!(
             headers(&[], "10.0.0.7:80"),
-            ["Host: 10.0.0.7:80", "User-Agent: trireme-probe", "Accept: */*"]
+            ["Host: 10.0.0.7:80", "User-Agent: kube-probe/1.36", "Accept: */*"]
         );
         assert_eq!(
             headers(&[("user-agent", "me"), ("X-One", "1"), ("X-One", "2")], "a:80"),
@@ -206,5 +181,16 @@ mod tests {
     fn an_ipv6_address_is_in_brackets() {
         assert_eq!(authority("fd00::7", 80), "[fd00::7]:80");
         assert_eq!(authority("10.0.0.7", 80), "10.0.0.7:80");
+    }
+
+    #[test]
+    fn a_path_is_sent_as_go_sends_it() {
+        for (path, expected) in [("", "/"), ("is well/ü?a=%20#b", "/is%20well/%C3%BC?a=%20")] {
+            let http = HttpGetAction {
+                path: path.to_owned(),
+                ..HttpGetAction::default()
+            };
+            assert_eq!(path_of(&http), expected);
+        }
     }
 }

@@ -232,7 +232,7 @@ async fn https_answers_are_judged_by_their_status_and_not_by_their_certificate()
     for (port, expected) in [
         (serve_tls("HTTP/1.1 204 No Content\r\n\r\n").await, None),
         (
-            serve_tls("HTTP/1.1 503 No\r\n\r\n").await,
+            serve_tls("HTTP/1.1 503 No\r\nContent-Length: 0\r\n\r\n").await,
             Some("HTTP probe failed with statuscode: 503"),
         ),
         (serve("HTTP/1.1 200 OK\r\n\r\n").await, Some("Get \"https://127.0.0.1")),
@@ -339,4 +339,16 @@ fn ports_are_found_by_name() {
     assert_eq!(port_number(&container, Some(&named("web"))), Ok(80));
     assert_eq!(port_number(&container, Some(&named("8080"))), Ok(8080));
     assert!(port_number(&container, Some(&named("other"))).is_err());
+}
+
+#[test]
+fn a_command_can_name_variables() {
+    let mut container = container();
+    container.env.push(trireme_proto::api::core::v1::EnvVar {
+        name: "PORT".to_owned(),
+        value: "80".to_owned(),
+        value_from: None,
+    });
+    let command = ["--port=$(PORT)", "$(pidof web)"].map(str::to_owned);
+    assert_eq!(expanded(&container, &command).unwrap(), ["--port=80", "$(pidof web)"]);
 }

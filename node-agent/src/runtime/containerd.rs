@@ -13,6 +13,7 @@ use crate::network::pods::PluginDirectories;
 use crate::paths::{make_private_directory, replace_file};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -20,8 +21,12 @@ use tokio::net::UnixStream;
 use tokio::time::Instant;
 
 const POLL_PERIOD: Duration = Duration::from_millis(20);
+/// Block size in which file systems report the size of files, in bytes.
+const BLOCK_BYTES: u64 = 512;
 /// Bit of `CAP_SYS_RESOURCE` in the kernel's capability sets.
 const CAP_SYS_RESOURCE: u32 = 24;
+/// Directory with the run directories of all agents of the machine.
+const RUN_DIRECTORIES: &str = "/run/trireme";
 const PID_FILE: &str = "containerd.pid";
 /// Directory of the pods' network namespaces in containerd's state.
 const NETWORK_NAMESPACES: &str = "io.containerd.grpc.v1.cri/netns";
@@ -153,7 +158,7 @@ impl ContainerdConfig {
     #[must_use]
     pub fn default_run_directory(data_directory: &Path) -> PathBuf {
         let name = hex::encode(&crate::network::hash(&data_directory.display().to_string())[..6]);
-        Path::new("/run/trireme").join(name)
+        Path::new(RUN_DIRECTORIES).join(name)
     }
 }
 
@@ -205,10 +210,13 @@ impl Containerd {
         CriRuntime::new(&self.config.socket(), &self.config.node)
     }
 
-    /// Starts containerd again whenever it does not respond. Runs until it is dropped.
+    /// Starts containerd again whenever it does not respond, and rotates its log. Runs until it is dropped.
     pub(crate) async fn supervise(&self) {
         loop {
             tokio::time::sleep(limits::CONTAINERD_PROBE_PERIOD).await;
+            if let Err(error) = rotate_log(&self.log_file(), limits::LOG_FILE_MAX_BYTES).await {
+                tracing::warn!(%error, "cannot rotate containerd's log");
+            }
             if self.answers().await {
                 continue;
             }
@@ -301,7 +309,7 @@ impl Containerd {
         let socket = self.config.socket();
         let leftovers = Leftovers::find(&socket, &self.config.state().join(NETWORK_NAMESPACES));
         let log_path = self.log_file();
-        let log = std::fs::File::create(&log_path).map_err(|source| ContainerdError::Write {
+        let log = open_log(&log_path).map_err(|source| ContainerdError::Write {
             path: log_path.clone(),
             source,
         })?;
@@ -355,6 +363,24 @@ impl Containerd {
     }
 }
 
+/// Opens containerd's log. What it has written before stays, because that tells why it ended.
+fn open_log(path: &Path) -> std::io::Result<std::fs::File> {
+    std::fs::File::options().create(true).append(true).open(path)
+}
+
+/// Moves the content of a log to `NAME.1` if it takes `size_max` bytes. containerd cannot open another file, so its own is emptied.
+async fn rotate_log(path: &Path, size_max: u64) -> std::io::Result<()> {
+    // A containerd that an earlier release started does not append, and leaves a hole at the start of the emptied file.
+    let metadata = std::fs::metadata(path);
+    if !metadata.is_ok_and(|found| found.blocks() * BLOCK_BYTES >= size_max) {
+        return Ok(());
+    }
+    let copied = tokio::fs::copy(path, path.with_extension("log.1")).await;
+    // Also if the disk has no room for the copy.
+    open_log(path)?.set_len(0)?;
+    copied.map(drop)
+}
+
 fn last_line(path: &Path) -> String {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     text.lines().last().unwrap_or("it wrote no log").to_owned()
@@ -399,6 +425,10 @@ fn configuration(config: &ContainerdConfig) -> Result<String, ContainerdError> {
             source,
         })?;
     }
+    make_passable(&config.run_directory, Path::new(RUN_DIRECTORIES)).map_err(|source| ContainerdError::Write {
+        path: config.run_directory.clone(),
+        source,
+    })?;
     let mut handlers = vec![Handler {
         name: DEFAULT_HANDLER,
         program: oci_runtime,
@@ -406,6 +436,17 @@ fn configuration(config: &ContainerdConfig) -> Result<String, ContainerdError> {
     }];
     handlers.extend(HANDLERS.iter().filter_map(Handler::find));
     Ok(daemon_configuration(config, &handlers))
+}
+
+/// Lets all users pass through a run directory, and through `shared` if that is its parent. The root of a pod with users of its own is
+/// no root of the machine, and must reach the pod's root file system there.
+fn make_passable(run_directory: &Path, shared: &Path) -> std::io::Result<()> {
+    let parent = run_directory.parent().filter(|parent| *parent == shared);
+    for directory in parent.into_iter().chain([run_directory]) {
+        let mode = std::fs::metadata(directory)?.mode() | 0o011;
+        std::fs::set_permissions(directory, std::fs::Permissions::from_mode(mode))?;
+    }
+    Ok(())
 }
 
 fn daemon_configuration(config: &ContainerdConfig, handlers: &[Handler]) -> String {
@@ -504,6 +545,34 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part} is missing:\n{text}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_large_log_is_emptied_while_it_is_written() {
+        use std::io::Write as _;
+        const SIZE: usize = 1 << 20;
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("containerd.log");
+        let mut log = open_log(&path).unwrap();
+        for content in [vec![b'x'; SIZE], b"next".to_vec()] {
+            log.write_all(&content).unwrap();
+            rotate_log(&path, SIZE as u64).await.unwrap();
+        }
+        assert_eq!(std::fs::read(&path).unwrap(), b"next");
+        let earlier = std::fs::read(directory.path().join("containerd.log.1")).unwrap();
+        assert_eq!(earlier.len(), SIZE);
+    }
+
+    #[test]
+    fn pods_with_users_of_their_own_reach_the_run_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let (shared, own) = (directory.path().join("all"), directory.path().join("all/own"));
+        make_private_directory(&own).unwrap();
+        let modes = || [&shared, &own].map(|path| std::fs::metadata(path).unwrap().mode() & 0o777);
+        make_passable(&own, Path::new("/elsewhere")).unwrap();
+        assert_eq!(modes(), [0o700, 0o711]);
+        make_passable(&own, &shared).unwrap();
+        assert_eq!(modes(), [0o711, 0o711]);
     }
 
     #[test]

@@ -104,6 +104,8 @@ pub struct SandboxConfig {
     pub dns: DnsConfig,
     /// Host ports.
     pub ports: Vec<PortMapping>,
+    /// The pod's annotations. Network plugins and runtimes with virtual machines read some.
+    pub annotations: BTreeMap<String, String>,
     /// Kernel settings.
     pub sysctls: BTreeMap<String, String>,
     /// Control group of the pod, for runtimes that have some. If it is empty, containers are in the agent's.
@@ -178,6 +180,8 @@ pub struct Security {
     pub read_only_root: bool,
     /// User id; the image's own if unset.
     pub run_as_user: Option<i64>,
+    /// Name of the user in the image, instead of an id; may be empty.
+    pub run_as_user_name: String,
     /// The user must not be root.
     pub run_as_non_root: bool,
     /// Group id; the image's own if unset.
@@ -371,6 +375,16 @@ pub struct DiskUse {
     pub inodes: u64,
 }
 
+impl DiskUse {
+    /// Returns the sum of both.
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            bytes: self.bytes.saturating_add(other.bytes),
+            inodes: self.inodes.saturating_add(other.inodes),
+        }
+    }
+}
+
 /// Default user of an image's containers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImageUser {
@@ -534,6 +548,10 @@ pub trait Runtime: Send + Sync + 'static {
     /// Returns the size of the changes that each container has made to its image's files, by container id.
     async fn writable_layers(&self) -> Result<BTreeMap<String, DiskUse>, RuntimeError> {
         Ok(BTreeMap::new())
+    }
+    /// Returns the bytes received of each layer that is being pulled, for all images. Empty if the runtime does not tell.
+    async fn downloads(&self) -> Vec<u64> {
+        Vec::new()
     }
     /// Imports an image archive (OCI layout in a tar file). Returns the names of its images.
     async fn import_image(&self, archive: &Path) -> Result<Vec<String>, RuntimeError>;

@@ -2,15 +2,18 @@
 
 use super::identity::IdentityStore;
 use crate::limits;
+use std::sync::Arc;
 use std::time::Duration;
 use trireme_client::join::{Renewed, renew};
 use trireme_client::token::{Token, TokenRole};
 use trireme_client::{
-    Api, Channel, Client, ClientConfig, ClientError, DeleteOptions, Identity, JoinError, JoinParams, Link, join,
+    Api, Channel, Client, ClientConfig, ClientError, DeleteOptions, Identity, JoinError, JoinParams, Link, Switcher,
+    join,
 };
 use trireme_proto::api::core::v1::{Event, Pod};
 use trireme_proto::v1;
 use trireme_proto::v1::node_agent_client::NodeAgentClient;
+use trireme_proto::v1::upgrades_client::UpgradesClient;
 
 /// Credentials of the node.
 #[derive(Clone, Debug)]
@@ -59,6 +62,7 @@ pub(crate) struct Cluster {
     store: Option<IdentityStore>,
     /// Create the Node object.
     register_node: bool,
+    switcher: Arc<Switcher>,
 }
 
 impl Cluster {
@@ -75,11 +79,27 @@ impl Cluster {
         );
         // Choose servers at random, to spread many agents.
         config.spread = true;
+        config.keepalive_interval = limits::KEEPALIVE_INTERVAL;
         Ok(Self {
             client: Client::new(config)?,
             store,
             register_node,
+            switcher: Arc::default(),
         })
+    }
+
+    /// Lets the agent take the orders of upgrades.
+    pub(crate) fn with_switcher(self, switcher: Arc<Switcher>) -> Self {
+        Self { switcher, ..self }
+    }
+
+    pub(crate) fn switcher(&self) -> &Switcher {
+        &self.switcher
+    }
+
+    /// Returns the service with programs on one server, with a connection of its own.
+    pub(crate) async fn upgrades_stub(&self, server: &str) -> Result<UpgradesClient<Channel>, CallError> {
+        Ok(UpgradesClient::new(self.client.connection().separate(server).await?))
     }
 
     /// Returns the agents' service on the current server.

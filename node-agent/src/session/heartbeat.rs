@@ -1,7 +1,7 @@
 //! Session stream: registers the node, sends heartbeats and resource usage, and receives requests.
 
 use super::connection::{CallError, Cluster};
-use super::{Health, NodeReports, SessionEvent, bounded_period, reconnect};
+use super::{Health, NodeReports, SessionEvent, bounded_period, program, reconnect};
 use crate::limits;
 use prost::Message as _;
 use std::time::Duration;
@@ -21,13 +21,24 @@ pub(super) async fn run(
     (mut reports, registered): (NodeReports, watch::Sender<bool>),
     events: mpsc::Sender<SessionEvent>,
 ) {
-    let mut failures = 0;
+    let (mut failures, mut refusals) = (0, 0);
     loop {
         let began = Instant::now();
         let Err(error) = one_session(&cluster, (&mut reports, &registered), &events).await;
         if is_refusal(&error) {
-            registered.send_replace(false);
-            tracing::warn!(error = crate::error_chain(&error), "the cluster refuses this node");
+            refusals = if registered.send_replace(false) {
+                1
+            } else {
+                refusals + 1
+            };
+            let delay = reconnect::delay_after_refusals(refusals);
+            tracing::warn!(
+                error = crate::error_chain(&error),
+                delay_ms = delay.as_millis(),
+                "the cluster refuses this node"
+            );
+            tokio::time::sleep(delay).await;
+            continue;
         }
         // A session that lasted for a while resets the back-off.
         failures = if began.elapsed() > limits::RECONNECT_BACKOFF_MAX {
@@ -80,7 +91,8 @@ fn hello(cluster: &Cluster, reports: &mut NodeReports) -> v1::SessionRequest {
     request(session_request::Message::Hello(v1::Hello {
         node: reports.node.borrow_and_update().encode_to_vec().into(),
         csi_node: drivers.unwrap_or_default().into(),
-        agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+        agent_version: trireme_proto::release::own().version.clone(),
+        program: Some(cluster.switcher().status()),
         process_id: std::process::id().into(),
         only_refresh: !cluster.register_node(),
     }))
@@ -106,6 +118,11 @@ async fn converse(
     let mut heartbeats = ticker(limits::HEARTBEAT_PERIOD_DEFAULT);
     // Another server may not know the latest usage.
     reports.usage.mark_changed();
+    let mut own_program = cluster.switcher().subscribe();
+    if !own_program.borrow().failure.is_empty() {
+        // The failure may have come after the first message.
+        own_program.mark_changed();
+    }
     loop {
         tokio::select! {
             biased;
@@ -131,12 +148,17 @@ async fn converse(
                     }
                 }
                 Some(session_response::Message::FetchLogs(command)) => {
+                    let server = server.to_owned();
                     // The driver is gone only when the agent ends.
-                    let _ = events.send(SessionEvent::FetchLogs(command)).await;
+                    let _ = events.send(SessionEvent::FetchLogs { server, command }).await;
                 }
                 Some(session_response::Message::OpenStream(request)) => {
                     let server = server.to_owned();
                     let _ = events.send(SessionEvent::OpenStream { server, request }).await;
+                }
+                Some(session_response::Message::SwitchProgram(order)) => {
+                    // The transfer must not hold up heartbeats, and has a connection of its own.
+                    tokio::spawn(program::follow(cluster.clone(), server.to_owned(), order));
                 }
                 // A newer server may send unknown messages.
                 None => {}
@@ -145,6 +167,10 @@ async fn converse(
             Ok(()) = reports.health.changed() => send_heartbeat(&mut reports.health, outgoing)?,
             _ = heartbeats.tick() => send_heartbeat(&mut reports.health, outgoing)?,
             Ok(()) = changed(&mut reports.node, &mut reports.drivers) => {
+                let hello = hello(cluster, reports);
+                outgoing.try_send(hello).map_err(|_| CallError::Ended)?;
+            }
+            Ok(()) = own_program.changed() => {
                 let hello = hello(cluster, reports);
                 outgoing.try_send(hello).map_err(|_| CallError::Ended)?;
             }

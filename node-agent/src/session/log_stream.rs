@@ -1,4 +1,6 @@
 //! Sends a container's log to the server that requested it.
+//!
+//! Each log has a connection of its own: unread lines fill only that connection, and never hold up the node's heartbeats.
 
 use super::connection::Cluster;
 use crate::log_watch::LogWatch;
@@ -20,6 +22,8 @@ pub(crate) type RunningContainers = Arc<BTreeSet<(String, String, u32)>>;
 #[derive(Debug)]
 pub(crate) struct LogJob {
     pub(crate) request_id: String,
+    /// Address of the server that waits for the log. The agent's other calls can have moved to another one.
+    pub(crate) server: String,
     /// The file, or the reason why there is none.
     pub(crate) source: Result<PathBuf, String>,
     pub(crate) options: LogOptions,
@@ -31,14 +35,18 @@ pub(crate) struct LogJob {
 /// Sends a log. Returns when it is complete, when the container has ended, or when the client has gone.
 pub(crate) async fn send(cluster: Cluster, job: LogJob) {
     let (frames, queue) = mpsc::channel(FRAME_QUEUE);
+    let server = job.server.clone();
     let sending = async {
-        let (mut stub, link) = cluster.node_agent().await.map_err(|error| error.to_string())?;
+        let stub = cluster.stream_stub(&server).await;
+        let mut stub = stub.map_err(|error| error.to_string())?;
         let outcome = stub.send_logs(ReceiverStream::new(queue)).await;
-        outcome
-            .map(|_| link.endpoint)
-            .map_err(|status| status.message().to_owned())
+        outcome.map(drop).map_err(|status| status.message().to_owned())
     };
-    let (sent, ()) = tokio::join!(sending, read(job, frames));
+    tokio::pin!(sending);
+    let sent = tokio::select! {
+        sent = &mut sending => sent,
+        () = read(job, frames) => sending.await,
+    };
     if let Err(error) = sent {
         tracing::debug!(error, "a log was not sent completely");
     }

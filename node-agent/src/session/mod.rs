@@ -13,6 +13,7 @@ mod image_stream;
 mod log_stream;
 mod network;
 mod pod_stream;
+mod program;
 mod reconnect;
 pub(crate) mod reporter;
 
@@ -40,12 +41,15 @@ pub(crate) enum SessionEvent {
     /// The assignments changed.
     Assignments(AssignmentChange),
     /// A client requests a log.
-    FetchLogs(v1::FetchLogs),
+    FetchLogs {
+        /// Address of the server that waits for it.
+        server: String,
+        command: v1::FetchLogs,
+    },
     /// A client requests a stream into a pod.
     OpenStream {
         /// Address of the server that waits for it.
         server: String,
-        /// The request.
         request: v1::StreamRequest,
     },
     /// The cluster no longer knows this pod.

@@ -9,7 +9,16 @@ use tokio::time::Instant;
 /// Returns the delay after `failures` consecutive failures. It doubles each time, and is random between half and all of
 /// that, so that many agents do not reconnect at the same moment.
 pub(crate) fn delay(failures: u32) -> Duration {
-    let whole = exponential(limits::RECONNECT_BACKOFF_BASE, failures, limits::RECONNECT_BACKOFF_MAX);
+    delay_up_to(failures, limits::RECONNECT_BACKOFF_MAX)
+}
+
+/// Returns the delay after the cluster has refused the node this many times. It grows further, because only an operator can help.
+pub(super) fn delay_after_refusals(refusals: u32) -> Duration {
+    delay_up_to(refusals, limits::REFUSAL_BACKOFF_MAX)
+}
+
+fn delay_up_to(failures: u32, max: Duration) -> Duration {
+    let whole = exponential(limits::RECONNECT_BACKOFF_BASE, failures, max);
     whole.mul_f64(rand::random_range(0.5..=1.0))
 }
 
@@ -54,5 +63,7 @@ mod tests {
             assert!(delay >= limits::RECONNECT_BACKOFF_BASE / 2 && delay <= limits::RECONNECT_BACKOFF_MAX);
         }
         assert!(delay(30) >= limits::RECONNECT_BACKOFF_MAX / 2);
+        let refused = limits::REFUSAL_BACKOFF_MAX / 2..=limits::REFUSAL_BACKOFF_MAX;
+        assert!(refused.contains(&delay_after_refusals(30)));
     }
 }

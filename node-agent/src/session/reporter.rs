@@ -5,7 +5,7 @@ use super::{SessionEvent, reconnect};
 use crate::limits;
 use crate::runtime::PodIdentity;
 use prost::Message as _;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, mpsc};
 use trireme_proto::api::core::v1::PodStatus;
@@ -28,6 +28,10 @@ struct Shared {
 struct Pending {
     next_order: u64,
     reports: BTreeMap<String, (u64, v1::PodStatusReport)>,
+    /// Uids of the pods whose latest status is ready.
+    ready: BTreeSet<String>,
+    /// True if a pod's readiness changed since the last batch. Services wait for that.
+    is_urgent: bool,
 }
 
 /// Returns the delay after `failures` consecutive failures to report something.
@@ -49,13 +53,22 @@ impl Reporter {
         pending.next_order += 1;
         let order = pending.next_order;
         pending.reports.insert(pod.uid.clone(), (order, report));
+        let mut conditions = status.conditions.iter();
+        let has_changed = if conditions.any(|condition| condition.r#type == "Ready" && condition.status == "True") {
+            pending.ready.insert(pod.uid.clone())
+        } else {
+            pending.ready.remove(&pod.uid)
+        };
+        pending.is_urgent |= has_changed;
         drop(pending);
         self.shared.changed.notify_one();
     }
 
     /// Drops the status of a forgotten pod.
     pub(crate) fn forget(&self, uid: &str) {
-        self.pending().reports.remove(uid);
+        let mut pending = self.pending();
+        pending.reports.remove(uid);
+        pending.ready.remove(uid);
     }
 
     /// Returns true if all statuses are acknowledged.
@@ -68,9 +81,23 @@ impl Reporter {
         self.shared.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Waits for a new status, and then briefly for those that belong with it. A change of readiness ends the wait.
+    async fn collect(&self) {
+        self.shared.changed.notified().await;
+        let urgent = async {
+            while !self.pending().is_urgent {
+                self.shared.changed.notified().await;
+            }
+        };
+        let _ = tokio::time::timeout(limits::STATUS_BATCH_PERIOD, urgent).await;
+    }
+
     /// Returns up to `count` of the oldest reports.
     fn batch(&self, count: usize) -> Vec<(u64, v1::PodStatusReport)> {
-        let mut all: Vec<(u64, v1::PodStatusReport)> = self.pending().reports.values().cloned().collect();
+        let mut pending = self.pending();
+        pending.is_urgent = false;
+        let mut all: Vec<(u64, v1::PodStatusReport)> = pending.reports.values().cloned().collect();
+        drop(pending);
         all.sort_by_key(|(order, _)| *order);
         all.truncate(count);
         all
@@ -110,9 +137,7 @@ impl Reporter {
         loop {
             let batch = self.batch(batch_size);
             if batch.is_empty() {
-                self.shared.changed.notified().await;
-                // Wait briefly to collect changes that belong together.
-                tokio::time::sleep(limits::STATUS_BATCH_PERIOD).await;
+                self.collect().await;
                 continue;
             }
             let pods = batch.iter().map(|(_, report)| report.clone()).collect();
@@ -208,6 +233,23 @@ mod tests {
         let uids: Vec<&str> = batch.iter().map(|(_, report)| report.uid.as_str()).collect();
         assert_eq!(uids, ["b", "a"], "in the order in which they were set");
         assert_eq!(PodStatus::decode(batch[1].1.status.clone()).unwrap().phase, "Running");
+    }
+
+    #[tokio::test]
+    async fn only_a_change_of_readiness_is_sent_without_delay() {
+        let reporter = Reporter::default();
+        for (ready, is_urgent) in [("False", false), ("True", true), ("True", false), ("False", true)] {
+            let mut status = status("Running");
+            status.conditions.push(trireme_proto::api::core::v1::PodCondition {
+                r#type: "Ready".to_owned(),
+                status: ready.to_owned(),
+                ..Default::default()
+            });
+            reporter.set(&pod("a"), &status, false);
+            let collected = futures::FutureExt::now_or_never(reporter.collect());
+            assert_eq!(collected.is_some(), is_urgent, "{ready}");
+            reporter.answered(&reporter.batch(1));
+        }
     }
 
     #[test]

@@ -2,20 +2,26 @@
 
 use crate::limits;
 use crate::paths::{Layout, join_component};
-use crate::pod::References;
-use crate::pod::spec::spec_of;
+use crate::pod::spec::{TERMINATION_DIRECTORY, spec_of};
+use crate::pod::{References, hosts};
 use crate::pressure::storage::{self, PodDisk};
 use crate::pressure::{Signal, Supplies, Supply};
 use crate::runtime::{ContainerInfo, DiskUse, PodIdentity};
 use crate::volume::persistent::{self, Place};
 use nix::sys::statvfs::statvfs;
-use std::collections::BTreeMap;
+use rustix::fs::{Mode, OFlags};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{File, Metadata};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use trireme_proto::api::core::v1::{Pod, Volume};
 
 /// Block size in which file systems report the size of files, in bytes.
 const BLOCK_BYTES: u64 = 512;
+/// Directory of containerd, beside that of its images, with files that containers can write: `resolv.conf` and `hostname` of each
+/// sandbox, and the volumes that the image of a container declares.
+const CONTAINERD_FILES: &str = "io.containerd.grpc.v1.cri";
 
 /// Places of a pod's files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,10 +31,14 @@ pub(crate) struct PodFiles {
     volumes: BTreeMap<String, PathBuf>,
     /// Volumes of claims: name, claim and path.
     pub(crate) claims: Vec<(String, String, PathBuf)>,
+    /// The pod's own directory.
+    directory: PathBuf,
     /// Logs, one directory for each container.
     logs: PathBuf,
     /// Containers by id, with their names.
     containers: BTreeMap<String, String>,
+    /// Ids of the containers' sandboxes.
+    sandboxes: BTreeSet<String>,
     /// The pod has a limit on its disk space.
     pub(crate) is_limited: bool,
 }
@@ -67,63 +77,101 @@ impl PodFiles {
                 .filter_map(|volume| Some((volume.name.clone(), join_component(&directory, &volume.name).ok()?)))
                 .collect(),
             claims: claims.collect(),
+            directory: layout.pod(&identity.uid).ok()?,
             logs: layout.logs().of_pod(identity).ok()?,
             containers: containers
                 .iter()
                 .map(|container| (container.id.clone(), container.name.clone()))
                 .collect(),
+            sandboxes: containers
+                .iter()
+                .map(|container| container.sandbox_id.clone())
+                .collect(),
             is_limited: storage::is_limited(pod),
         })
     }
 
-    /// Measures the files. `layers` has what containers have written to their root file systems.
-    pub(crate) fn measure(&self, layers: &BTreeMap<String, DiskUse>) -> PodDisk {
+    /// Measures the files. `layers` has what containers have written to their root file systems. `images` is the runtime's directory
+    /// of images.
+    pub(crate) fn measure(&self, layers: &BTreeMap<String, DiskUse>, images: Option<&Path>) -> PodDisk {
+        let of_runtime = |kind: &str, id: &str| {
+            let all = images.map(|images| images.with_file_name(CONTAINERD_FILES).join(kind));
+            let place = all.and_then(|all| join_component(&all, id).ok());
+            place.map(|place| used(&place)).unwrap_or_default()
+        };
         let volumes = self.volumes.iter();
         let mut containers: BTreeMap<String, DiskUse> = BTreeMap::new();
         for name in self.containers.values() {
-            let logs = join_component(&self.logs, name).map(|place| used(&place));
-            containers.insert(name.clone(), logs.unwrap_or_default());
+            // Its logs, and its termination messages.
+            let places = [&self.logs, &self.directory.join(TERMINATION_DIRECTORY)].map(|all| join_component(all, name));
+            let files = places.iter().flatten().map(|place| used(place));
+            containers.insert(name.clone(), files.fold(DiskUse::default(), DiskUse::plus));
         }
         for (id, name) in &self.containers {
-            if let (Some(layer), Some(sum)) = (layers.get(id), containers.get_mut(name)) {
-                sum.bytes = sum.bytes.saturating_add(layer.bytes);
-                sum.inodes = sum.inodes.saturating_add(layer.inodes);
+            if let Some(sum) = containers.get_mut(name) {
+                let layer = layers.get(id).copied().unwrap_or_default();
+                *sum = sum.plus(layer).plus(of_runtime("containers", id));
             }
         }
+        let hosts = self.directory.join(hosts::FILE_NAME).symlink_metadata();
+        let hosts = hosts.map(|file| of_file(&file)).unwrap_or_default();
+        let sandboxes = self.sandboxes.iter().map(|id| of_runtime("sandboxes", id));
         PodDisk {
             volumes: volumes.map(|(name, place)| (name.clone(), used(place))).collect(),
             containers,
+            shared: sandboxes.fold(hosts, DiskUse::plus),
         }
     }
 }
 
 /// Returns the disk space of a directory and everything below it on the same file system. Does not follow links, and ignores
 /// files that disappear.
+///
+/// Directories below [`limits::MEASURED_DEPTH_MAX`] could hide anything. Then all that the file system has in use counts.
 pub(crate) fn used(place: &Path) -> DiskUse {
     let mut sum = DiskUse::default();
     let Ok(root) = place.symlink_metadata() else {
         return sum;
     };
-    let mut waiting = vec![place.to_owned()];
-    while let Some(directory) = waiting.pop() {
-        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-            if sum.inodes >= limits::MEASURED_ENTRIES_MAX {
-                return sum;
-            }
-            let Ok(metadata) = entry.path().symlink_metadata() else {
-                continue;
-            };
-            if metadata.dev() != root.dev() {
-                continue;
-            }
-            sum.inodes += 1;
-            sum.bytes = sum.bytes.saturating_add(metadata.blocks().saturating_mul(BLOCK_BYTES));
-            if metadata.is_dir() {
-                waiting.push(entry.path());
-            }
-        }
+    if !add_below(place, (root.dev(), 0), &mut sum) {
+        let system = FileSystem::at(place).unwrap_or_default();
+        sum.bytes = system.capacity_bytes.saturating_sub(system.available_bytes);
     }
     sum
+}
+
+/// Adds the entries of a directory. Returns false if some are too deep.
+fn add_below(directory: &Path, (device, depth): (u64, usize), sum: &mut DiskUse) -> bool {
+    if depth > limits::MEASURED_DEPTH_MAX {
+        return false;
+    }
+    let mut flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    flags.set(OFlags::NOFOLLOW, depth > 0);
+    let Ok(opened) = rustix::fs::open(directory, flags, Mode::empty()).map(File::from) else {
+        return true;
+    };
+    // This path stays short at every depth, and leads through no link that a container has made meanwhile.
+    let entries = std::fs::read_dir(format!("/proc/self/fd/{}", opened.as_raw_fd()));
+    for entry in entries.into_iter().flatten().flatten() {
+        if sum.inodes >= limits::MEASURED_ENTRIES_MAX {
+            break;
+        }
+        let Some(metadata) = entry.metadata().ok().filter(|metadata| metadata.dev() == device) else {
+            continue;
+        };
+        *sum = sum.plus(of_file(&metadata));
+        if metadata.is_dir() && !add_below(&entry.path(), (device, depth + 1), sum) {
+            return false;
+        }
+    }
+    true
+}
+
+fn of_file(metadata: &Metadata) -> DiskUse {
+    DiskUse {
+        bytes: metadata.blocks().saturating_mul(BLOCK_BYTES),
+        inodes: 1,
+    }
 }
 
 /// State of a file system.
@@ -190,5 +238,48 @@ mod tests {
             [Signal::NodefsAvailable, Signal::NodefsInodesFree],
         );
         assert!(supplies[&Signal::NodefsAvailable].available > 0);
+    }
+
+    #[test]
+    fn deep_directories_hide_nothing() {
+        const SIZE: usize = 1 << 20;
+        // The paths of the first are longer than the kernel accepts.
+        for (name, depth) in [("d".repeat(200), 30), ("d".to_owned(), limits::MEASURED_DEPTH_MAX + 1)] {
+            let directory = tempfile::tempdir().unwrap();
+            let (top, next) = (directory.path().join(&name), directory.path().join("next"));
+            std::fs::write(&top, vec![7; SIZE]).unwrap();
+            for _ in 0..depth {
+                std::fs::create_dir(&next).unwrap();
+                std::fs::rename(&top, next.join(&name)).unwrap();
+                std::fs::rename(&next, &top).unwrap();
+            }
+            assert!(used(directory.path()).bytes >= SIZE as u64, "{depth}");
+        }
+    }
+
+    #[test]
+    fn all_files_that_containers_can_write_count() {
+        const SIZE: usize = 64 * 1024;
+        let directory = tempfile::tempdir().unwrap();
+        let of_runtime = directory.path().join(CONTAINERD_FILES);
+        for file in [
+            directory.path().join(TERMINATION_DIRECTORY).join("web/0"),
+            directory.path().join(hosts::FILE_NAME),
+            of_runtime.join("sandboxes/sandbox/resolv.conf"),
+            of_runtime.join("containers/id/volumes/declared/data"),
+            of_runtime.join("containers/of-another-pod/volumes/declared/data"),
+        ] {
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, vec![7; SIZE]).unwrap();
+        }
+        let files = PodFiles {
+            directory: directory.path().to_owned(),
+            containers: [("id".to_owned(), "web".to_owned())].into(),
+            sandboxes: ["sandbox".to_owned()].into(),
+            ..PodFiles::default()
+        };
+        let images = directory.path().join("snapshots");
+        let total = files.measure(&BTreeMap::new(), Some(&images)).total(&Pod::default());
+        assert_eq!(total.bytes / SIZE as u64, 4, "{total:?}");
     }
 }

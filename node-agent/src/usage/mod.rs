@@ -3,6 +3,7 @@
 //! [`run`] lists the containers, reads their counters in a blocking task, and publishes rates. A container with a control
 //! group of its own is measured by it; one without, as in the process runtime, by the processes of its session.
 
+mod agent_text;
 mod cgroup;
 pub(crate) mod disk;
 mod figures;

@@ -1,22 +1,22 @@
-//! Documents for monitoring, with the kubelet's paths, names and labels: `/stats/summary`, `/metrics/cadvisor` and
-//! `/metrics/resource`.
+//! Documents for monitoring, with the kubelet's paths, names and labels: `/stats/summary`, `/metrics`, `/metrics/cadvisor`
+//! and `/metrics/resource`. `/metrics/kube-proxy` is the page of kube-proxy.
 //!
-//! The counters are read when a document is requested, so they cost nothing while nobody asks.
+//! The counters are read when a document is requested, so they cost nothing between requests.
 
 use super::disk::{FileSystem, PodFiles};
 use super::figures::{Figures, InterfaceFigures, MemoryFigures, interfaces};
 use super::operations::OperationCounts;
-use super::{MeasuredContainer, Measurement, Source, machine, summary, text};
+use super::{MeasuredContainer, Measurement, Source, agent_text, machine, summary, text};
 use crate::plugins::csi::CsiVolumes;
 use crate::pressure::storage::PodDisk;
 use crate::runtime::{DiskUse, PodIdentity, Runtime};
 use crate::time::{Moment, wall_now};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-pub(crate) const TEXT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(crate) const TEXT_TYPE: &str = trireme_proto::prometheus::CONTENT_TYPE;
 pub(crate) const JSON_TYPE: &str = "application/json";
 
 /// Source of the documents. Clones share it.
@@ -92,10 +92,14 @@ impl Monitor {
             }
             "/metrics/cadvisor" => (TEXT_TYPE, text::cadvisor(&self.read(false).await).into_bytes()),
             "/metrics/resource" => (TEXT_TYPE, text::resource(&self.read(false).await).into_bytes()),
-            "/metrics" => (
-                TEXT_TYPE,
-                text::kubelet(&self.read(false).await, &self.operations.read()).into_bytes(),
-            ),
+            "/metrics" => {
+                let own = text::kubelet(&self.read(false).await, &self.operations.read());
+                (TEXT_TYPE, with_process(own).await)
+            }
+            "/metrics/kube-proxy" => {
+                let own = agent_text::proxy(&self.operations.read());
+                (TEXT_TYPE, with_process(own).await)
+            }
             _ => return None,
         })
     }
@@ -111,7 +115,12 @@ impl Monitor {
         let files = Arc::clone(&self.files.borrow());
         let of_drivers = self.measured_by_drivers(&files).await;
         let read = move || NodeFigures {
-            pods: pods(&measured, (&files, &of_drivers), with_disks.then_some(&layers)),
+            pods: pods(
+                &measured,
+                (&files, &of_drivers),
+                with_disks.then_some(&layers),
+                images.as_deref(),
+            ),
             nodefs: FileSystem::at(&nodefs),
             imagefs: images.and_then(|place| FileSystem::at(&place)),
             nanocores: measured.node_nanocores,
@@ -121,6 +130,14 @@ impl Monitor {
         let read = tokio::task::spawn_blocking(read).await;
         read.unwrap_or_else(|_| machine_figures(self.node.clone()))
     }
+}
+
+/// Adds the metrics of this process to a page.
+async fn with_process(mut page: String) -> Vec<u8> {
+    let stat = tokio::fs::read_to_string("/proc/self/stat").await.unwrap_or_default();
+    let status = tokio::fs::read_to_string("/proc/self/status").await.unwrap_or_default();
+    page.push_str(&agent_text::process(&stat, &status));
+    page.into_bytes()
 }
 
 /// File systems that storage drivers have measured, by path.
@@ -168,6 +185,7 @@ fn pods(
     measured: &Measurement,
     (files, of_drivers): (&[PodFiles], &DriverFileSystems),
     layers: Option<&BTreeMap<String, DiskUse>>,
+    images: Option<&Path>,
 ) -> Vec<PodFigures> {
     let mut pods: BTreeMap<&str, Vec<&MeasuredContainer>> = BTreeMap::new();
     for container in measured.containers.iter() {
@@ -186,7 +204,7 @@ fn pods(
             group,
             figures: own.unwrap_or_else(|| sum(&containers)),
             interfaces: interfaces(&first.process.to_string()),
-            disk: layers.and_then(|layers| Some(files?.measure(layers))),
+            disk: layers.and_then(|layers| Some(files?.measure(layers, images))),
             claims: files.map(|files| claims(files, of_drivers)).unwrap_or_default(),
             pod,
             containers,
@@ -262,6 +280,7 @@ mod tests {
             ("/stats/summary", JSON_TYPE, "\"nodeName\":\"node-1\""),
             ("/metrics/cadvisor", TEXT_TYPE, "\nmachine_cpu_cores "),
             ("/metrics/resource", TEXT_TYPE, "\nnode_memory_working_set_bytes "),
+            ("/metrics/kube-proxy", TEXT_TYPE, "\nprocess_resident_memory_bytes "),
             ("/metrics", TEXT_TYPE, "\nkubelet_node_name{node=\"node-1\"} 1\n"),
         ] {
             let (found, body) = monitor.document(path).await.unwrap();
@@ -336,6 +355,7 @@ pub(super) mod testing {
         let disk = PodDisk {
             volumes: [("cache".to_owned(), DiskUse { bytes: 30, inodes: 3 })].into(),
             containers: [("app".to_owned(), DiskUse { bytes: 20, inodes: 2 })].into(),
+            ..PodDisk::default()
         };
         NodeFigures {
             name: "node-1".to_owned(),

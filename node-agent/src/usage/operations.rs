@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Upper bounds of the buckets, in seconds.
 const BOUNDS: [f64; 14] = [
@@ -42,12 +43,29 @@ impl Histogram {
 pub(super) struct Counts {
     /// Lists of the runtime's containers.
     pub(super) lists: Histogram,
+    /// From the start of one list to that of the next.
+    pub(super) list_intervals: Histogram,
+    last_list: Option<Instant>,
     /// From the first look at a pod until it runs.
     pub(super) starts: Histogram,
     /// Operations on pods, by the kubelet's name.
     pub(super) operations: BTreeMap<&'static str, Histogram>,
     /// Number of failed operations, by the kubelet's name.
     pub(super) errors: BTreeMap<&'static str, u64>,
+    /// Operations on all volumes of a pod, by the kubelet's name and by success.
+    pub(super) storage: BTreeMap<(&'static str, bool), Histogram>,
+    /// Creations of pods' control groups.
+    pub(super) groups: Histogram,
+    /// Evicted pods, by signal.
+    pub(super) evictions: BTreeMap<&'static str, u64>,
+    /// Volumes of the node's pods.
+    pub(super) volumes_wanted: usize,
+    /// Volumes of the pods whose volumes are all ready.
+    pub(super) volumes_ready: usize,
+    /// Updates of the kernel's service table.
+    pub(super) service_syncs: Histogram,
+    /// Failures of the service proxy.
+    pub(super) service_failures: u64,
 }
 
 /// The counts of one agent. Clones share them.
@@ -61,8 +79,48 @@ impl OperationCounts {
     }
 
     /// Notes a list of the runtime's containers.
-    pub(crate) fn listed(&self, duration: Duration) {
-        self.counts().lists.observe(duration);
+    pub(crate) fn listed(&self, began: Instant, duration: Duration) {
+        let mut counts = self.counts();
+        counts.lists.observe(duration);
+        if let Some(last) = counts.last_list.replace(began) {
+            counts.list_intervals.observe(began.saturating_duration_since(last));
+        }
+    }
+
+    /// Notes the end of an operation on a pod's volumes.
+    pub(crate) fn volumes_ended(&self, operation: &'static str, duration: Duration, succeeded: bool) {
+        self.counts()
+            .storage
+            .entry((operation, succeeded))
+            .or_default()
+            .observe(duration);
+    }
+
+    /// Notes the number of volumes that the node's pods have, and of those that are ready.
+    pub(crate) fn set_volumes(&self, wanted: usize, ready: usize) {
+        let mut counts = self.counts();
+        counts.volumes_wanted = wanted;
+        counts.volumes_ready = ready;
+    }
+
+    /// Notes the creation of a pod's control group.
+    pub(crate) fn group_made(&self, duration: Duration) {
+        self.counts().groups.observe(duration);
+    }
+
+    /// Notes an eviction.
+    pub(crate) fn evicted(&self, signal: &'static str) {
+        *self.counts().evictions.entry(signal).or_default() += 1;
+    }
+
+    /// Notes that the kernel has the services' latest changes.
+    pub(crate) fn services_synced(&self, duration: Duration) {
+        self.counts().service_syncs.observe(duration);
+    }
+
+    /// Notes a failure of the service proxy.
+    pub(crate) fn services_failed(&self) {
+        self.counts().service_failures += 1;
     }
 
     /// Notes that a pod runs for the first time.

@@ -1,11 +1,14 @@
 //! Metrics in Prometheus' text format, with the names and labels of the kubelet and its cAdvisor. Pure.
 
+use super::agent_text;
 use super::disk::FileSystem;
 use super::figures::{DeviceFigures, Figures, InterfaceFigures};
 use super::monitor::{ContainerFigures, NodeFigures, PodFigures};
 use super::operations::{Counts, Histogram};
 use crate::time::Moment;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use trireme_proto::prometheus::push_labels;
 
 const NANOS_PER_SECOND: f64 = 1e9;
 
@@ -212,21 +215,18 @@ fn seconds(nanos: u64) -> f64 {
 
 /// Text that grows line by line.
 #[derive(Default)]
-struct Text(String);
+pub(super) struct Text(pub(super) String);
 
 impl Text {
-    fn family(&mut self, name: &str, kind: &str, help: &str) {
+    pub(super) fn family(&mut self, name: &str, kind: &str, help: &str) {
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: f64, at: Option<Moment>) {
+    pub(super) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: f64, at: Option<Moment>) {
         self.0.push_str(name);
-        for (position, (label, value)) in labels.iter().enumerate() {
-            let start = if position == 0 { '{' } else { ',' };
-            let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            let _ = write!(self.0, "{start}{label}=\"{value}\"");
-        }
         if !labels.is_empty() {
+            self.0.push('{');
+            push_labels(&mut self.0, labels);
             self.0.push('}');
         }
         let _ = write!(self.0, " {value}");
@@ -236,7 +236,7 @@ impl Text {
         self.0.push('\n');
     }
 
-    fn histogram(&mut self, name: &str, labels: &[(&str, &str)], found: &Histogram) {
+    pub(super) fn histogram(&mut self, name: &str, labels: &[(&str, &str)], found: &Histogram) {
         let bucket = format!("{name}_bucket");
         let bounds = found.cumulative().map(|(bound, count)| (bound.to_string(), count));
         for (bound, count) in bounds.chain([("+Inf".to_owned(), found.count)]) {
@@ -254,6 +254,11 @@ impl Text {
                 "kubelet_pleg_relist_duration_seconds",
                 "[ALPHA] Duration in seconds for relisting pods in PLEG.",
                 &counts.lists,
+            ),
+            (
+                "kubelet_pleg_relist_interval_seconds",
+                "Time between two lists of the runtime's containers.",
+                &counts.list_intervals,
             ),
             (
                 "kubelet_pod_start_duration_seconds",
@@ -488,6 +493,7 @@ pub(super) fn resource(node: &NodeFigures) -> String {
 pub(super) fn kubelet(node: &NodeFigures, counts: &Counts) -> String {
     let mut text = Text::default();
     text.operations(counts);
+    agent_text::add_pod_work(&mut text, counts);
     text.family(
         "kubelet_node_name",
         "gauge",
@@ -504,14 +510,13 @@ pub(super) fn kubelet(node: &NodeFigures, counts: &Counts) -> String {
     text.family(name, "gauge", "[ALPHA] Number of containers currently running");
     let running: usize = node.pods.iter().map(|pod| pod.containers.len()).sum();
     text.sample(name, &[("container_state", "running")], running as f64, None);
-    let claims = || {
-        node.pods.iter().flat_map(|pod| {
-            let namespace = pod.pod.namespace.as_str();
-            pod.claims
-                .iter()
-                .map(move |(_, claim, system)| (namespace, claim, system))
-        })
-    };
+    // Pods can share a claim, but a page must not repeat a series.
+    let mut claims = BTreeMap::new();
+    for pod in &node.pods {
+        for (_, claim, system) in &pod.claims {
+            claims.insert((pod.pod.namespace.as_str(), claim.as_str()), system);
+        }
+    }
     let families: [VolumeFamily; 6] = [
         ("capacity_bytes", "Capacity in bytes of the volume", |system| {
             system.capacity_bytes
@@ -535,8 +540,8 @@ pub(super) fn kubelet(node: &NodeFigures, counts: &Counts) -> String {
     for (name, help, value) in families {
         let name = format!("kubelet_volume_stats_{name}");
         text.family(&name, "gauge", &format!("[ALPHA] {help}"));
-        for (namespace, claim, system) in claims() {
-            let labels = [("namespace", namespace), ("persistentvolumeclaim", claim.as_str())];
+        for (&(namespace, claim), &system) in &claims {
+            let labels = [("namespace", namespace), ("persistentvolumeclaim", claim)];
             text.sample(&name, &labels, value(system) as f64, None);
         }
     }
@@ -594,9 +599,17 @@ mod tests {
     }
 
     #[test]
+    fn a_claim_of_two_pods_has_one_series() {
+        let mut node = testing::node();
+        node.pods.extend(testing::node().pods);
+        let text = kubelet(&node, &OperationCounts::default().read());
+        assert_eq!(text.matches("\nkubelet_volume_stats_used_bytes{").count(), 1, "{text}");
+    }
+
+    #[test]
     fn the_kubelets_own_metrics_tell_of_claims() {
         let counts = OperationCounts::default();
-        counts.listed(Duration::from_millis(20));
+        counts.listed(tokio::time::Instant::now(), Duration::from_millis(20));
         counts.ended("run_podsandbox", Duration::from_secs(2), false);
         let text = kubelet(&testing::node(), &counts.read());
         has(&text, "kubelet_pleg_relist_duration_seconds_bucket{le=\"0.01\"} 0");

@@ -14,13 +14,13 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 /// Link to the directory of the current files.
-const DATA: &str = "..data";
+pub(super) const DATA: &str = "..data";
 /// A link that replaces another one next.
 const NEXT: &str = "..data_tmp";
 const DIRECTORY_MODE: u32 = 0o755;
 const MODE_BITS: u32 = 0o7777;
 
-/// Makes `files` the only content of `volume`. They belong to `group` if there is one.
+/// Makes `files` the content of `volume`. They belong to `group` if there is one.
 pub(super) fn write(volume: &Path, files: &BTreeMap<PathBuf, File>, group: Option<u32>) -> io::Result<()> {
     for path in files.keys() {
         join_relative(volume, path).map_err(io::Error::other)?;
@@ -54,7 +54,9 @@ pub(super) fn write(volume: &Path, files: &BTreeMap<PathBuf, File>, group: Optio
     for entry in std::fs::read_dir(volume)? {
         let entry = entry?;
         let name = PathBuf::from(entry.file_name());
-        if !names.contains(&name) && name != Path::new(DATA) && name != current {
+        // Other entries are the places of mounts within the volume. Removing one would take its mount from the container.
+        let is_own = entry.file_type()?.is_symlink() || name.to_string_lossy().starts_with("..");
+        if is_own && !names.contains(&name) && name != Path::new(DATA) && name != current {
             remove(&entry.path())?;
         }
     }
@@ -71,7 +73,7 @@ fn new_name() -> String {
     format!("..{}.{}", now.strftime("%Y_%m_%d_%H_%M_%S"), rand::random::<u32>())
 }
 
-fn make_directory(path: &Path, group: Option<u32>) -> io::Result<()> {
+pub(super) fn make_directory(path: &Path, group: Option<u32>) -> io::Result<()> {
     std::fs::create_dir_all(path)?;
     set_owner(path, DIRECTORY_MODE, group, true)
 }
@@ -106,6 +108,9 @@ fn fill(directory: &Path, files: &BTreeMap<PathBuf, File>, group: Option<u32>) -
         }
         let path = directory.join(relative);
         std::fs::write(&path, &file.content)?;
+        if file.owner.is_some() {
+            std::os::unix::fs::chown(&path, file.owner, None)?;
+        }
         set_owner(&path, file.mode, group, false)?;
     }
     Ok(())
@@ -168,6 +173,7 @@ mod tests {
         let file = |text: &str| File {
             content: text.as_bytes().to_vec(),
             mode: 0o640,
+            owner: None,
         };
         all.iter()
             .map(|(path, text)| (PathBuf::from(path), file(text)))
@@ -241,6 +247,7 @@ mod tests {
         let secret = File {
             content: b"key".to_vec(),
             mode: 0o400,
+            owner: Some(1_000),
         };
         write(
             &volume,
@@ -248,6 +255,7 @@ mod tests {
             Some(1_001),
         )
         .unwrap();
+        assert_eq!(std::fs::metadata(volume.join("deep/key")).unwrap().uid(), 1_000);
         for (path, mode) in [("deep/key", 0o440), ("deep", 0o2755), ("..data", 0o2755), (".", 0o2755)] {
             let metadata = std::fs::metadata(volume.join(path)).unwrap();
             assert_eq!((metadata.gid(), metadata.mode() & MODE_BITS), (1_001, mode), "{path}");

@@ -4,17 +4,22 @@ use super::persistent::{self, Place};
 use super::tokens::{PodTokens, wanted};
 use crate::paths::join_relative;
 use crate::pod::References;
-use crate::pod::env::{ConfigProblem, Context, field_value, resource_value};
+use crate::pod::env::{Budget, ConfigProblem, Context, field_value, resource_value};
+use crate::pod::spec::spec_of;
 use crate::runtime::PodIdentity;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use trireme_proto::api::core::v1::{
-    ClusterTrustBundleProjection, DownwardApiVolumeFile, HostPathVolumeSource, KeyToPath, Volume,
+    ClusterTrustBundleProjection, DownwardApiVolumeFile, HostPathVolumeSource, KeyToPath, PodSpec, Volume,
 };
 use trireme_proto::trust_bundles;
 
 const FILE_MODE_DEFAULT: i32 = 0o644;
 const FILE_MODE_MASK: i32 = 0o777;
+/// Mode of a token that belongs to a user or a group of the pod.
+const OWNED_TOKEN_MODE: u32 = 0o600;
+/// Space that even an empty file takes, in bytes.
+const FILE_MIN_BYTES: usize = 4096;
 
 /// Content of a volume.
 #[derive(Debug, PartialEq)]
@@ -36,17 +41,34 @@ pub(super) enum Content {
 pub(super) struct File {
     pub(super) content: Vec<u8>,
     pub(super) mode: u32,
+    /// User that owns it, instead of the agent's.
+    pub(super) owner: Option<u32>,
+}
+
+/// Files of one volume, and the budget of all volumes of its pod.
+struct Files<'a> {
+    by_path: BTreeMap<PathBuf, File>,
+    budget: &'a mut Budget,
 }
 
 /// Keys and values of a ConfigMap or Secret.
 type Data = BTreeMap<String, Vec<u8>>;
 
 /// Returns the content of `volume`.
-pub(super) fn of(context: &Context<'_>, tokens: &PodTokens, volume: &Volume) -> Result<Content, ConfigProblem> {
+pub(super) fn of(
+    context: &Context<'_>,
+    tokens: &PodTokens,
+    volume: &Volume,
+    budget: &mut Budget,
+) -> Result<Content, ConfigProblem> {
     let Some(source) = &volume.volume_source else {
         return Ok(Content::Empty);
     };
-    if source.empty_dir.is_some() {
+    if let Some(empty) = &source.empty_dir {
+        if empty.medium.starts_with("HugePages") {
+            let problem = "Trireme's nodes offer no huge pages; use the medium Memory";
+            return Err(ConfigProblem(problem.to_owned()));
+        }
         return Ok(Content::Empty);
     }
     if let Some(host) = &source.host_path {
@@ -74,7 +96,10 @@ pub(super) fn of(context: &Context<'_>, tokens: &PodTokens, volume: &Volume) -> 
         let place = persistent::place_of(context.references, &context.node.layout, &identity, &claim);
         return place.map(Content::Persistent);
     }
-    let mut files = BTreeMap::new();
+    let mut files = Files {
+        by_path: BTreeMap::new(),
+        budget,
+    };
     if let Some(map) = &source.config_map {
         let name = map
             .local_object_reference
@@ -106,13 +131,13 @@ pub(super) fn of(context: &Context<'_>, tokens: &PodTokens, volume: &Volume) -> 
     } else {
         return Err(ConfigProblem("volumes of this type are not supported".to_owned()));
     }
-    Ok(Content::Files(files))
+    Ok(Content::Files(files.by_path))
 }
 
 fn add_projection(
     context: &Context<'_>,
     tokens: &PodTokens,
-    files: &mut BTreeMap<PathBuf, File>,
+    files: &mut Files<'_>,
     part: &trireme_proto::api::core::v1::VolumeProjection,
     mode: Option<i32>,
 ) -> Result<(), ConfigProblem> {
@@ -141,7 +166,12 @@ fn add_projection(
     } else if let Some(token) = &part.service_account_token {
         let content = tokens.get(&wanted(token));
         let content = content.ok_or_else(|| ConfigProblem("the service account's token is missing".to_owned()))?;
-        add(files, &token.path, content.clone().into_bytes(), mode)
+        add(files, &token.path, content.clone().into_bytes(), mode)?;
+        let file = files.by_path.get_mut(&plain(&token.path)?);
+        if let Some(file) = file.filter(|_| context.node.mounts_volumes()) {
+            keep_to_pod(file, spec_of(context.pod));
+        }
+        Ok(())
     } else if let Some(source) = &part.cluster_trust_bundle {
         add(files, &source.path, authorities(context.references, source)?, mode)
     } else {
@@ -149,6 +179,32 @@ fn add_projection(
             "a projected source of this type is not supported".to_owned(),
         ))
     }
+}
+
+/// Keeps a token from other users if the pod names its user or its group, as Kubernetes does.
+fn keep_to_pod(token: &mut File, spec: &PodSpec) {
+    token.owner = only_user(spec);
+    let group = spec.security_context.as_ref().and_then(|security| security.fs_group);
+    if token.owner.is_some() || group.is_some() {
+        token.mode = OWNED_TOKEN_MODE;
+    }
+}
+
+/// Returns the user of all containers, if the pod names the same one for each.
+fn only_user(spec: &PodSpec) -> Option<u32> {
+    let of_pod = spec.security_context.as_ref().and_then(|security| security.run_as_user);
+    let containers = spec.containers.iter().chain(&spec.init_containers);
+    let mut users = containers.map(|container| {
+        container
+            .security_context
+            .as_ref()
+            .and_then(|own| own.run_as_user)
+            .or(of_pod)
+    });
+    let first = users.next()??;
+    u32::try_from(first)
+        .ok()
+        .filter(|_| users.all(|user| user == Some(first)))
 }
 
 /// Returns the certificates that a source selects. Without any, an optional file is empty.
@@ -206,7 +262,7 @@ fn secret_data(context: &Context<'_>, name: &str, optional: bool) -> Result<Data
 }
 
 fn add_keys(
-    files: &mut BTreeMap<PathBuf, File>,
+    files: &mut Files<'_>,
     data: &Data,
     items: &[KeyToPath],
     default_mode: Option<i32>,
@@ -230,7 +286,7 @@ fn add_keys(
 
 fn add_fields(
     context: &Context<'_>,
-    files: &mut BTreeMap<PathBuf, File>,
+    files: &mut Files<'_>,
     items: &[DownwardApiVolumeFile],
     default_mode: Option<i32>,
 ) -> Result<(), ConfigProblem> {
@@ -245,16 +301,27 @@ fn add_fields(
     Ok(())
 }
 
-fn add(
-    files: &mut BTreeMap<PathBuf, File>,
-    path: &str,
-    content: Vec<u8>,
-    mode: Option<i32>,
-) -> Result<(), ConfigProblem> {
-    join_relative(Path::new("/"), Path::new(path)).map_err(|error| ConfigProblem(error.to_string()))?;
+/// Returns a path within a volume without `./`, which the API accepts.
+fn plain(path: &str) -> Result<PathBuf, ConfigProblem> {
+    let plain = join_relative(Path::new(""), Path::new(path)).map_err(|error| ConfigProblem(error.to_string()))?;
+    if plain.as_os_str().is_empty() {
+        return Err(ConfigProblem(format!("{path:?} is not the name of a file")));
+    }
+    Ok(plain)
+}
+
+fn add(files: &mut Files<'_>, path: &str, content: Vec<u8>, mode: Option<i32>) -> Result<(), ConfigProblem> {
+    files.budget.spend(content.len().max(FILE_MIN_BYTES))?;
     let mode = mode.unwrap_or(FILE_MODE_DEFAULT) & FILE_MODE_MASK;
     let mode = u32::try_from(mode).map_err(|_| ConfigProblem(format!("{mode} is not a file mode")))?;
-    files.insert(PathBuf::from(path), File { content, mode });
+    files.by_path.insert(
+        plain(path)?,
+        File {
+            content,
+            mode,
+            owner: None,
+        },
+    );
     Ok(())
 }
 
@@ -295,5 +362,53 @@ mod tests {
         assert_eq!(read("gone", true).unwrap(), b"");
         let error = read("gone", false).unwrap_err();
         assert_eq!(error.to_string(), "clustertrustbundle \"gone\" not found");
+    }
+
+    #[test]
+    fn a_token_belongs_to_the_user_of_all_containers() {
+        let mut spec = PodSpec::default();
+        spec.containers.resize_with(2, Default::default);
+        assert_eq!(only_user(&spec), None);
+        spec.security_context.get_or_insert_default().run_as_user = Some(7);
+        assert_eq!(only_user(&spec), Some(7));
+        spec.containers[1].security_context.get_or_insert_default().run_as_user = Some(8);
+        assert_eq!(only_user(&spec), None);
+    }
+
+    #[test]
+    fn a_token_is_kept_from_other_users_if_the_pod_names_its_own() {
+        for (user, group, mode) in [(None, None, 0o644), (Some(7), None, 0o600), (None, Some(7), 0o600)] {
+            let mut spec = PodSpec::default();
+            spec.containers.push(Default::default());
+            let security = spec.security_context.get_or_insert_default();
+            (security.run_as_user, security.fs_group) = (user, group);
+            let mut token = File {
+                content: Vec::new(),
+                mode: 0o644,
+                owner: None,
+            };
+            keep_to_pod(&mut token, &spec);
+            assert_eq!(token.mode, mode, "{user:?} {group:?}");
+        }
+    }
+
+    #[test]
+    fn paths_are_made_plain_and_files_are_bounded() {
+        let mut budget = Budget::new("the files", crate::limits::VOLUME_FILES_MAX_BYTES);
+        let mut files = Files {
+            by_path: BTreeMap::new(),
+            budget: &mut budget,
+        };
+        for path in ["./a", "b/./c/"] {
+            add(&mut files, path, Vec::new(), None).unwrap();
+        }
+        let paths: Vec<String> = files.by_path.keys().map(|path| path.display().to_string()).collect();
+        assert_eq!(paths, ["a", "b/c"]);
+        assert!(plain(".").is_err() && plain("a/../b").is_err());
+        for _ in 2..crate::limits::VOLUME_FILES_MAX_BYTES / FILE_MIN_BYTES {
+            add(&mut files, "a", Vec::new(), None).unwrap();
+        }
+        let refused = add(&mut files, "a", Vec::new(), None).unwrap_err();
+        assert_eq!(refused.to_string(), "the files are larger than 256 MiB together");
     }
 }

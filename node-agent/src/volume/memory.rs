@@ -2,6 +2,7 @@
 
 use crate::convert::quantity_value;
 use crate::pod::env::Context;
+use crate::pod::resources::{self, MILLI_PER_UNIT};
 use crate::pod::spec::spec_of;
 use nix::mount::{MsFlags, mount};
 use std::io;
@@ -34,13 +35,9 @@ fn bytes(quantity: &Quantity) -> Option<i64> {
     i64::try_from(quantity_value(quantity)? / 1_000).ok()
 }
 
-/// Returns the memory limit of all containers together, if each has one.
+/// Returns the memory limit of the whole pod, if it has one.
 fn pod_limit(pod: &Pod) -> Option<i64> {
-    let limits = spec_of(pod).containers.iter().map(|container| {
-        let resources = container.resources.as_ref()?;
-        bytes(resources.limits.get("memory")?)
-    });
-    limits.sum()
+    i64::try_from(resources::limits(spec_of(pod)).get("memory")? / MILLI_PER_UNIT).ok()
 }
 
 /// Mounts an empty file system in memory at `place`, unless there is one.
@@ -82,5 +79,23 @@ mod tests {
         assert_eq!(full.kind(), io::ErrorKind::StorageFull);
         unmount_below(directory.path()).unwrap();
         assert!(!place.join("file").exists());
+    }
+
+    #[test]
+    fn an_init_container_can_use_all_of_its_memory() {
+        let limited = |amount: &str| {
+            let mut container = trireme_proto::api::core::v1::Container::default();
+            let string = amount.to_owned();
+            container
+                .resources
+                .get_or_insert_default()
+                .limits
+                .insert("memory".to_owned(), Quantity { string });
+            vec![container]
+        };
+        let mut pod = Pod::default();
+        let spec = pod.spec.get_or_insert_default();
+        (spec.init_containers, spec.containers) = (limited("200Mi"), limited("20Mi"));
+        assert_eq!(pod_limit(&pod), Some(200 << 20));
     }
 }

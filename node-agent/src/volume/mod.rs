@@ -8,20 +8,23 @@ mod atomic;
 mod content;
 pub(crate) mod image;
 mod memory;
+pub(crate) mod nested;
 mod ownership;
 pub(crate) mod persistent;
 pub(crate) mod sub_path;
 pub(crate) mod tokens;
 
+use crate::limits;
 use crate::mounts::unmount_below;
 use crate::paths::{Layout, join_component, make_private_directory, remove_tree};
-use crate::pod::env::Context;
+use crate::pod::env::{Budget, Context};
 use crate::pod::spec::spec_of;
 use crate::runtime::PodIdentity;
 use content::Content;
 use persistent::Place;
-use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs::FileType;
+use std::io::{self, Read as _};
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::Path;
 use tokens::PodTokens;
 use trireme_proto::api::core::v1::{HostPathVolumeSource, Pod, Volume};
@@ -66,10 +69,11 @@ pub(crate) fn prepare(
     for directory in [&pod_directory, &volumes] {
         set_mode(directory, 0o711).map_err(failed)?;
     }
+    let mut budget = Budget::new("the files of the pod's volumes", limits::VOLUME_FILES_MAX_BYTES);
     // Update the other volumes even if one fails.
     let mut outcome = Ok(());
     for volume in &spec_of(context.pod).volumes {
-        outcome = outcome.and(prepare_one(context, tokens, &pod_directory, volume));
+        outcome = outcome.and(prepare_one(context, tokens, &pod_directory, volume, &mut budget));
     }
     outcome
 }
@@ -79,12 +83,13 @@ fn prepare_one(
     tokens: &PodTokens,
     pod_directory: &Path,
     volume: &Volume,
+    budget: &mut Budget,
 ) -> Result<(), VolumeError> {
     let refused = |detail: String| VolumeError::Content {
         volume: volume.name.clone(),
         detail,
     };
-    let content = content::of(context, tokens, volume).map_err(|problem| refused(problem.0))?;
+    let content = content::of(context, tokens, volume, budget).map_err(|problem| refused(problem.0))?;
     let place =
         join_component(&pod_directory.join("volumes"), &volume.name).map_err(|error| refused(error.to_string()))?;
     let io_failed = |source| VolumeError::Io {
@@ -165,6 +170,14 @@ fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
 }
 
+/// Returns true if a file has this content. A container can make the file as large as it likes, so the rest is not read.
+pub(crate) fn holds(path: &Path, content: &[u8]) -> bool {
+    let mut present = Vec::new();
+    let enough = u64::try_from(content.len() + 1).unwrap_or(u64::MAX);
+    let read = std::fs::File::open(path).and_then(|file| file.take(enough).read_to_end(&mut present));
+    read.is_ok() && present == content
+}
+
 /// Replaces the content of a file in place, so that a container that has the file mounted sees the new content.
 pub(crate) fn write_in_place(path: &Path, content: &[u8]) -> io::Result<()> {
     if let Some(parent) = path.parent() {
@@ -181,6 +194,7 @@ fn check_host_path(host: &HostPathVolumeSource) -> Result<(), String> {
 fn check_path(name: &str, kind: &str) -> Result<(), String> {
     let path = Path::new(name);
     let explain = |error: io::Error| format!("{name}: {error}");
+    let is = |test: fn(&FileType) -> bool| path.metadata().is_ok_and(|found| test(&found.file_type()));
     match kind {
         "" => Ok(()),
         "DirectoryOrCreate" if !path.exists() => std::fs::create_dir_all(path)
@@ -189,10 +203,29 @@ fn check_path(name: &str, kind: &str) -> Result<(), String> {
         "FileOrCreate" if !path.exists() => std::fs::File::create(path).map(|_| ()).map_err(explain),
         "Directory" | "DirectoryOrCreate" if path.is_dir() => Ok(()),
         "File" | "FileOrCreate" if path.is_file() => Ok(()),
-        kind @ ("Directory" | "DirectoryOrCreate" | "File" | "FileOrCreate") => {
-            Err(format!("{name} is not of the type {kind}"))
+        "Socket" if is(FileType::is_socket) => Ok(()),
+        "CharDevice" if is(FileType::is_char_device) => Ok(()),
+        "BlockDevice" if is(FileType::is_block_device) => Ok(()),
+        kind if path.exists() => Err(format!("{name} is not of the type {kind}")),
+        _ => Err(format!("{name} does not exist")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_without_end_is_compared() {
+        assert!(!holds(Path::new("/dev/zero"), &[0; 8]));
+        assert!(holds(Path::new("/dev/null"), &[]));
+    }
+
+    #[test]
+    fn a_path_of_the_host_must_have_its_type() {
+        assert_eq!(check_path("/dev/null", "CharDevice"), Ok(()));
+        for kind in ["Socket", "CharDevice", "BlockDevice", "File"] {
+            assert_eq!(check_path("/", kind), Err(format!("/ is not of the type {kind}")));
         }
-        "Socket" | "CharDevice" | "BlockDevice" if path.exists() => Ok(()),
-        kind => Err(format!("{name} does not exist, or {kind:?} is an unknown type")),
     }
 }

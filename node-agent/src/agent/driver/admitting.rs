@@ -58,5 +58,6 @@ impl Driver {
         self.context.events.tell(&state.identity, event);
         state.observed.ended_by_node = Some(ended);
         state.is_dirty = true;
+        self.hasten_end(uid);
     }
 }

@@ -81,6 +81,10 @@ impl Driver {
             self.forget(uid);
             return false;
         }
+        // The plan itself can have finished the pod, for example at its deadline.
+        if plan.journal.finished.is_some() && self.hasten_end(uid) {
+            return false;
+        }
         self.order(uid, plan)
     }
 

@@ -4,7 +4,6 @@ use super::{Driver, Event};
 use crate::agent::logind::{self, ShutdownLock};
 use crate::journal::EndedByNode;
 use crate::limits;
-use crate::pod::containers::may_run;
 use crate::pod::resources::is_critical;
 use crate::shutdown::{self, RunningPod, ShutdownGrace, Step};
 use tokio::time::Instant;
@@ -98,13 +97,11 @@ impl Driver {
         let Some(began_at) = self.ending.began_at else {
             return false;
         };
-        let running = self.pods.iter().filter_map(|(uid, state)| {
-            let runs = state.is_assigned && state.observed.containers.iter().any(may_run);
-            runs.then(|| RunningPod {
-                uid: uid.clone(),
-                is_critical: state.pod.as_ref().is_some_and(is_critical),
-                is_ending: state.is_ending() || state.observed.ended_by_node.is_some(),
-            })
+        let running = self.pods.iter().filter(|(_, state)| state.delays_shutdown());
+        let running = running.map(|(uid, state)| RunningPod {
+            uid: uid.clone(),
+            is_critical: state.pod.as_ref().is_some_and(is_critical),
+            is_ending: state.is_ending() || state.observed.ended_by_node.is_some(),
         });
         let running: Vec<RunningPod> = running.collect();
         let elapsed = began_at.elapsed();
@@ -116,6 +113,7 @@ impl Driver {
                         reason: REASON.to_owned(),
                         message: MESSAGE.to_owned(),
                         grace_seconds: Some(seconds),
+                        is_own_fault: false,
                     };
                     self.end_by_node(&uid, ended);
                 }

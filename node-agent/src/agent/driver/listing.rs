@@ -49,6 +49,7 @@ impl Driver {
         self.set_health(problem.is_none(), problem.unwrap_or_default());
         self.list_taken = number;
         self.publish_running(&inventory);
+        self.watch_exits(&inventory);
         self.distribute(inventory);
         self.are_local_pods_stale = true;
     }
@@ -149,7 +150,7 @@ impl Driver {
             };
             let began = Instant::now();
             let outcome = runtime.inventory().await;
-            counts.listed(began.elapsed());
+            counts.listed(began, began.elapsed());
             let event = Event::Listed {
                 number,
                 readiness,

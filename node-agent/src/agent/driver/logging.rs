@@ -46,7 +46,7 @@ impl Driver {
         });
     }
 
-    pub(super) fn send_log(&mut self, command: v1::FetchLogs) {
+    pub(super) fn send_log(&mut self, server: String, command: v1::FetchLogs) {
         let logs = command.logs.unwrap_or_default();
         let options = LogOptions {
             tail_lines: logs.tail_lines.map(|lines| u64::try_from(lines).unwrap_or(0)),
@@ -61,16 +61,22 @@ impl Driver {
         let follow = attempt
             .filter(|_| follows)
             .map(|attempt| (uid, logs.container, attempt));
+        let permit = Arc::clone(&self.log_permits).try_acquire_owned();
         let job = LogJob {
             request_id: command.request_id,
-            source,
+            server,
+            source: if permit.is_ok() {
+                source
+            } else {
+                Err("too many logs are being read on this node; close some, and try again".to_owned())
+            },
             options,
             follow,
             running: self.running.subscribe(),
         };
-        let (cluster, permits) = (self.cluster.clone(), Arc::clone(&self.log_permits));
+        let cluster = self.cluster.clone();
         self.tasks.spawn(async move {
-            let _permit = permits.acquire_owned().await.ok();
+            let _permit = permit.ok();
             session::send_logs(cluster, job).await;
         });
     }
@@ -89,6 +95,8 @@ impl Driver {
         record_observations(&mut journal, &state.observed.containers, Now::read());
         let attempt = journal.containers.get(container).map(|entry| entry.attempt);
         let which = if previous { "previous " } else { "" };
+        // As in Kubernetes, the previous run is the one that the status shows as the last state.
+        let previous = previous && !attempt.is_some_and(|attempt| state.waits_after(container, attempt));
         let logs = self.context.layout.logs();
         let source = match log_file(logs, &state.identity, (container, attempt), previous) {
             Ok(Some(path)) => Ok(path),

@@ -7,6 +7,7 @@
 mod admitting;
 mod deciding;
 mod ending;
+mod exits;
 mod listing;
 mod logging;
 mod network;
@@ -23,22 +24,21 @@ pub(in crate::agent) use ending::EndPolicy;
 
 use super::images::keep_listed;
 use super::logind::ShutdownLock;
-use super::pods::{Busy, PodState};
+use super::pods::PodState;
 use super::world::World;
 use crate::documents::Documents;
 use crate::journal::{EndedByNode, PodJournal};
 use crate::limits;
 use crate::operations::{OperationContext, OrderOutcome, UNEXPECTED_ADMISSION_ERROR};
 use crate::pod::probe::{ProbeKind, ProbeState};
-use crate::pod::spec::spec_of;
-use crate::pod::{Goal, Operation, Scope};
+use crate::pod::{Operation, Scope};
 use crate::pressure::{Condition, PressurePolicy};
 use crate::prober::{Pass, Problem};
 use crate::runtime::{Inventory, PodIdentity, RuntimeError};
 use crate::session::connection::Cluster;
 use crate::session::reporter::Reporter;
 use crate::session::{self, Health, NodeReports, RunningContainers, SessionEvent};
-use crate::static_pods::{Manifests, is_mirror};
+use crate::static_pods::{Manifests, is_mirror, of_cluster};
 use crate::time::{Now, Tick};
 use crate::usage::Measurement;
 use crate::usage::disk::PodFiles;
@@ -54,7 +54,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use trireme_proto::api::core::v1::{Container, Node, Pod};
+use trireme_proto::api::core::v1::{Node, Pod};
 use trireme_proto::api::storage::v1::CsiNode;
 
 /// Capacity of the event queue.
@@ -82,6 +82,8 @@ enum Event {
         readiness: Option<Result<(), RuntimeError>>,
         outcome: Result<Inventory, RuntimeError>,
     },
+    /// The first process of a container has ended.
+    Exited,
     /// The node's resources were measured.
     Measured(Survey),
     /// Plugins, their volumes or their devices have changed.
@@ -130,6 +132,7 @@ pub(in crate::agent) struct Driver {
     list_taken: u64,
     is_listing: bool,
     list_at: Instant,
+    exit_watches: exits::ExitWatches,
     readiness_at: Instant,
     readiness: RuntimeReadiness,
     rotation_at: Instant,
@@ -173,11 +176,11 @@ impl Driver {
     ) -> Self {
         let (session_sender, session_events) = mpsc::channel(EVENT_QUEUE);
         let (own_events, events) = mpsc::channel(EVENT_QUEUE);
-        let unknown = Health {
-            ready: false,
-            message: "the container runtime has not been checked yet".to_owned(),
-        };
-        let (health, health_receiver) = watch::channel(unknown);
+        // The runtime has just answered. The first heartbeat can precede the first list, and must not take the node out of service.
+        let (health, health_receiver) = watch::channel(Health {
+            ready: true,
+            message: String::new(),
+        });
         let (usage, usage_receiver) = watch::channel(None);
         let (measurements, measurements_receiver) = watch::channel(Measurement::default());
         let (node, node_receiver) = watch::channel(node);
@@ -232,6 +235,7 @@ impl Driver {
             list_taken: 0,
             is_listing: false,
             list_at: now,
+            exit_watches: BTreeMap::new(),
             readiness_at: now,
             readiness: RuntimeReadiness::default(),
             rotation_at: now + LOG_ROTATION_PERIOD,
@@ -315,14 +319,15 @@ impl Driver {
                 let refusal = outcome.result.as_ref().err();
                 let refusal = refusal.filter(|failure| failure.reason == UNEXPECTED_ADMISSION_ERROR);
                 let refusal = refusal.map(|failure| failure.message.clone());
-                // Lists started earlier may not show the result.
-                self.list_at = Instant::now();
-                let begun = self.list_begun;
                 if let Some(state) = self.pods.get_mut(&uid)
                     && state.busy.get(&scope).is_some_and(|busy| busy.turn.number() == turn)
                     && let Some(busy) = state.busy.remove(&scope)
                 {
-                    state.stale_until = begun;
+                    // Lists started earlier may not show the result.
+                    if busy.operation.as_ref().is_some_and(Operation::changes_inventory) {
+                        self.list_at = Instant::now();
+                        state.stale_until = self.list_begun;
+                    }
                     state.finish(&busy, outcome, Now::read().tick);
                     if let Some(message) = refusal {
                         self.end_by_node(&uid, EndedByNode::refused(UNEXPECTED_ADMISSION_ERROR, message));
@@ -334,6 +339,7 @@ impl Driver {
                 readiness,
                 outcome,
             } => self.on_listed(number, readiness, outcome),
+            Event::Exited => self.list_at = Instant::now(),
             Event::Measured(survey) => self.on_measured(&survey),
             Event::PluginsChanged => self.on_plugins_changed(),
             Event::Collected => self.measure_at = Instant::now(),
@@ -375,7 +381,7 @@ impl Driver {
                         .for_each(|state| state.is_dirty = true);
                 }
             }
-            SessionEvent::FetchLogs(command) => self.send_log(command),
+            SessionEvent::FetchLogs { server, command } => self.send_log(server, command),
             SessionEvent::OpenStream { server, request } => self.open_stream(server, request),
             SessionEvent::Gone { uid } => {
                 // Only the assignments decide whether the pod is still wanted.
@@ -411,59 +417,26 @@ impl Driver {
         if state.is_contradicted_by(pod) {
             state.reported = None;
         }
-        state.take_object(pod.clone());
+        state.take_object(of_cluster(pod));
         state.is_assigned = true;
         state.is_dirty = true;
         self.hasten_end(uid);
     }
 
-    /// Aborts operations that would delay the end of a pod: an image pull, a container start with its hook, and a stop
-    /// with a longer grace period than now allowed. The next decision stops the pod.
-    fn hasten_end(&mut self, uid: &str) {
-        let is_complete = self.world.is_complete;
-        let Some(state) = self.pods.get_mut(uid) else { return };
-        let Goal::End { grace_seconds } = state.goal(is_complete) else {
-            return;
+    /// Aborts operations that would delay the end of a pod. Returns true if there were any. The next decision stops the pod.
+    fn hasten_end(&mut self, uid: &str) -> bool {
+        let Some(state) = self.pods.get_mut(uid) else {
+            return false;
         };
-        let began = state
-            .observed
-            .journal
-            .termination
-            .map(|termination| termination.requested_at);
-        let grace = Duration::from_secs(u64::try_from(grace_seconds).unwrap_or(0));
-        let kill_at = began.unwrap_or_else(|| Now::read().tick).plus(grace);
-        let has_start_hook = state.pod.as_ref().is_some_and(|pod| {
-            let has_hook = |container: &Container| {
-                container
-                    .lifecycle
-                    .as_ref()
-                    .is_some_and(|hooks| hooks.post_start.is_some())
-            };
-            spec_of(pod).containers.iter().any(has_hook)
-        });
-        let is_in_the_way = |busy: &Busy| match busy.operation {
-            Some(Operation::EnsureImage { .. }) => true,
-            // The hook can take long.
-            Some(Operation::RunContainer { .. } | Operation::StartContainer { .. }) => has_start_hook,
-            // A stop that is not yet the pod's end concerns only some containers. All are stopped together next.
-            Some(Operation::StopContainers { .. }) => busy.kill_at.is_none_or(|planned| planned > kill_at),
-            _ => false,
-        };
-        let count = state.busy.len();
-        state.busy.retain(|_, busy| {
-            let is_kept = !is_in_the_way(busy);
-            if !is_kept {
-                busy.abort.abort();
-            }
-            is_kept
-        });
-        if state.busy.len() < count {
+        let has_aborted = state.abort_before_end(self.world.is_complete, Now::read().tick);
+        if has_aborted {
             // The journal may not have been saved, so save it again.
             state.saved_journal = None;
             state.stale_until = self.list_begun;
             state.is_dirty = true;
             self.list_at = Instant::now();
         }
+        has_aborted
     }
 
     /// Writes the mark for [`is_in_service`](super::is_in_service) once the agent runs containers, has the complete
@@ -474,7 +447,8 @@ impl Driver {
             let mut wanted = self.pods.values().filter(told);
             wanted.all(|state| state.reported.is_some()) && self.reporter.is_idle()
         };
-        if self.is_in_service || !self.world.is_complete || !self.health.borrow().ready || !all_told() {
+        let is_ready = self.list_taken > 0 && self.health.borrow().ready;
+        if self.is_in_service || !self.world.is_complete || !is_ready || !all_told() {
             return;
         }
         match super::mark_service(&self.context.layout) {

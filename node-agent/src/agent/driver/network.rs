@@ -2,11 +2,21 @@
 
 use super::Driver;
 use crate::agent::pods::PodState;
+use crate::config::{AgentConfig, RuntimeChoice};
 use crate::network::local::LocalPod;
 use crate::pod::spec::spec_of;
 use crate::runtime::SandboxState;
 
 impl Driver {
+    /// Tells the cluster from now on at which ports programs of the machine listen. Those of plain processes would be among them.
+    pub(in crate::agent) fn report_ports(&mut self, config: &AgentConfig) {
+        if config.runtime != RuntimeChoice::Process {
+            let (addresses, node) = (self.context.node.addresses.clone(), self.node.clone());
+            self.session
+                .spawn(crate::node::keep_ports_listed(addresses, config.tunnel_port(), node));
+        }
+    }
+
     /// Tells the network of pods that got or lost their addresses, if a list or the cluster brought something new.
     pub(super) fn publish_local_pods_if_due(&mut self) {
         // Plain processes have addresses of the machine itself.

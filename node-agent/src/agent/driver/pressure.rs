@@ -7,6 +7,7 @@ use crate::agent::pods::PodState;
 use crate::events::PodEvent;
 use crate::journal::EndedByNode;
 use crate::limits;
+use crate::pod::VolumeObservation;
 use crate::pod::containers::may_run;
 use crate::pod::resources::{self, Amounts, MILLI_PER_UNIT, container_requests, is_critical, priority};
 use crate::pod::spec::spec_of;
@@ -72,6 +73,7 @@ impl Driver {
         }
         self.measure_at = Instant::now() + limits::PRESSURE_CHECK_PERIOD;
         self.is_measuring = true;
+        self.count_volumes();
         let places = (&*self.world.references, &self.context.layout);
         let running = self.pods.values().filter(|state| state.takes_room());
         let files = running
@@ -92,6 +94,19 @@ impl Driver {
         });
     }
 
+    /// Updates the metrics with the number of volumes.
+    fn count_volumes(&self) {
+        let (mut wanted, mut ready) = (0, 0);
+        for state in self.pods.values().filter(|state| state.takes_room()) {
+            let count = state.pod.as_ref().map_or(0, |pod| spec_of(pod).volumes.len());
+            wanted += count;
+            if state.observed.volumes == VolumeObservation::Ready {
+                ready += count;
+            }
+        }
+        self.context.counts.set_volumes(wanted, ready);
+    }
+
     pub(super) fn on_measured(&mut self, survey: &Survey) {
         self.is_measuring = false;
         self.resize_deferred();
@@ -101,7 +116,8 @@ impl Driver {
             let state = self.pods.get(uid).filter(|state| state.takes_room());
             let pod = state.and_then(|state| state.pod.as_ref());
             if let Some(message) = pod.and_then(|pod| storage::excess(pod, disk)) {
-                self.end_by_node(uid, EndedByNode::evicted(message, limits::EVICTION_GRACE_SECONDS));
+                self.end_by_node(uid, EndedByNode::over_limit(message, limits::EVICTION_GRACE_SECONDS));
+                self.context.counts.evicted("ephemeralpodfs.limit");
                 has_evicted = true;
             }
         }
@@ -156,15 +172,19 @@ impl Driver {
             .filter_map(|(uid, state)| pod_use(signal, state, survey.disks.get(uid), &measurement))
             .collect();
         let Some(pod) = ranking::first_to_end(signal, &pods) else {
-            tracing::warn!(resource, "the node runs short, and there is no pod to evict");
+            tracing::warn!(
+                resource,
+                "the node is under resource pressure, and there is no pod to evict"
+            );
             return;
         };
         let message = ranking::message(shortage, pod);
+        self.context.counts.evicted(signal.name());
         self.relief.evicted = Some((pod.uid.clone(), Instant::now()));
         self.end_by_node(&pod.uid, EndedByNode::evicted(message, limits::EVICTION_GRACE_SECONDS));
     }
 
-    /// Returns true while the last evicted pod ends. What it frees may be enough.
+    /// Returns true while the last evicted pod ends. Its resources may be enough.
     fn awaits_evicted(&self) -> bool {
         self.relief.evicted.as_ref().is_some_and(|(uid, since)| {
             let state = self.pods.get(uid);
@@ -234,7 +254,7 @@ async fn survey(
         supplies.extend(usage::processes().map(|supply| (Signal::PidAvailable, supply)));
         let systems = [
             (Some(nodefs), [Signal::NodefsAvailable, Signal::NodefsInodesFree]),
-            (imagefs, [Signal::ImagefsAvailable, Signal::ImagefsInodesFree]),
+            (imagefs.clone(), [Signal::ImagefsAvailable, Signal::ImagefsInodesFree]),
         ];
         for (place, signals) in systems {
             if let Some(system) = place.and_then(|place| FileSystem::at(&place)) {
@@ -243,7 +263,7 @@ async fn survey(
         }
         let disks = files
             .iter()
-            .map(|files| (files.pod.uid.clone(), files.measure(&layers)));
+            .map(|files| (files.pod.uid.clone(), files.measure(&layers, imagefs.as_deref())));
         Survey {
             supplies,
             disks: disks.collect(),

@@ -160,6 +160,7 @@ fn template(config: &HollowConfig, address: IpAddr) -> Node {
     );
     let annotations = &mut node.metadata.get_or_insert_default().annotations;
     annotations.remove(node_object::HOST_PORTS_ANNOTATION);
+    annotations.remove(node_object::HOST_UDP_PORTS_ANNOTATION);
     let status = node.status.get_or_insert_default();
     status.capacity.clone_from(&config.capacity);
     status.allocatable.clone_from(&config.capacity);

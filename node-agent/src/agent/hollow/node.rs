@@ -61,6 +61,7 @@ impl HollowNode {
             labels: BTreeMap::new(),
             features: RuntimeFeatures::default(),
             user_ids: 0..0,
+            unsafe_sysctls: Vec::new(),
         };
         Self {
             cluster,
@@ -116,9 +117,10 @@ impl HollowNode {
                 }
                 self.release_volumes();
             }
-            SessionEvent::FetchLogs(command) => {
+            SessionEvent::FetchLogs { server, command } => {
                 let job = LogJob {
                     request_id: command.request_id,
+                    server,
                     source: Err(NO_CONTAINERS.to_owned()),
                     options: LogOptions::default(),
                     follow: None,

@@ -217,6 +217,7 @@ mod tests {
             labels: BTreeMap::new(),
             features: RuntimeFeatures::default(),
             user_ids: 0..0,
+            unsafe_sysctls: Vec::new(),
         };
         let is_news = hollow.advance(pod, &References::default(), &node, Now::read());
         let (status, gone) = hollow.report().filter(|_| is_news)?;

@@ -4,6 +4,7 @@
 
 mod cache;
 mod message;
+mod permits;
 mod server;
 mod upstream;
 pub(super) mod zone;
@@ -16,7 +17,7 @@ use rand::seq::SliceRandom as _;
 use tokio::task::JoinSet;
 
 use self::message::{Content, Malformed, Query, has_type};
-use self::zone::Found;
+use self::zone::{Found, Wanted};
 use super::pods::{add_local_address, remove_local_address};
 use super::state::SharedNetwork;
 use crate::limits;
@@ -64,10 +65,11 @@ pub(crate) fn remove(file: &Path) {
 /// Aliases that are followed within the cluster before the query fails.
 const ALIASES_MAX: usize = 8;
 
-/// Answers one message; `None` if the sender gets no response.
+/// Answers one message; `None` if the sender gets no response. Without `upstream` it does not wait, and other names than the
+/// cluster's fail.
 async fn respond(
     network: &SharedNetwork,
-    upstream: &upstream::Upstream,
+    upstream: Option<&upstream::Upstream>,
     bytes: Vec<u8>,
     is_udp: bool,
 ) -> Option<Vec<u8>> {
@@ -78,18 +80,26 @@ async fn respond(
     };
     let mut labels = query.labels.clone();
     let mut alias = None;
+    let wanted = if query.rtype == Rtype::SRV {
+        Wanted::Ports
+    } else {
+        Wanted::Addresses
+    };
     for _ in 0..ALIASES_MAX {
         let (found, domain) = {
             let state = network.read();
-            (zone::look_up(&state, &labels), state.settings.cluster_domain.clone())
+            (
+                zone::look_up(&state, &labels, wanted),
+                state.settings.cluster_domain.clone(),
+            )
         };
-        let content = match found {
-            Found::Unknown => return Some(query.fail(Rcode::SERVFAIL)),
-            Found::Elsewhere if alias.is_none() => {
+        let content = match (found, upstream) {
+            (Found::Unknown, _) | (Found::Elsewhere, None) => return Some(query.fail(Rcode::SERVFAIL)),
+            (Found::Elsewhere, Some(upstream)) if alias.is_none() => {
                 let response = upstream.ask(query.as_bytes(), is_udp).await;
                 return Some(response.unwrap_or_else(|| query.fail(Rcode::SERVFAIL)));
             }
-            Found::Elsewhere => match upstream.addresses(&labels.join("."), query.rtype).await {
+            (Found::Elsewhere, Some(upstream)) => match upstream.addresses(&labels.join("."), query.rtype).await {
                 Some((records, is_missing)) => Content {
                     alias,
                     records,
@@ -97,22 +107,22 @@ async fn respond(
                 },
                 None => return Some(query.fail(Rcode::SERVFAIL)),
             },
-            Found::Alias(target) if query.rtype == Rtype::CNAME => Content {
+            (Found::Alias(target), _) if query.rtype == Rtype::CNAME => Content {
                 alias: Some(target),
                 ..Content::default()
             },
-            Found::Alias(target) => {
+            (Found::Alias(target), _) => {
                 labels = target.split('.').map(str::to_owned).collect();
                 alias = Some(target);
                 continue;
             }
             // The code is about the last name of a chain of aliases (RFC 6604).
-            Found::Nothing => Content {
+            (Found::Nothing, _) => Content {
                 alias,
                 is_missing: true,
                 ..Content::default()
             },
-            Found::Records(mut records) => {
+            (Found::Records(mut records), _) => {
                 records.retain(|record| has_type(record, query.rtype));
                 // Many programs use the first address. Without this, one pod of a headless service would get all connections.
                 records.shuffle(&mut rand::rng());
@@ -135,7 +145,7 @@ mod tests {
     use domain::base::name::Name;
     use prost::Message as _;
     use trireme_proto::v1::network_entry::Value;
-    use trireme_proto::v1::{NetworkEntry, NetworkMessage, NetworkService, NetworkSettings};
+    use trireme_proto::v1::{NetworkEntry, NetworkMessage, NetworkService, NetworkServicePort, NetworkSettings};
 
     use super::*;
 
@@ -153,6 +163,10 @@ mod tests {
             cluster_ips: (0..addresses)
                 .map(|number| format!("10.96.{}.{}", number / 250, number % 250))
                 .collect(),
+            ports: vec![NetworkServicePort {
+                port: 80,
+                ..NetworkServicePort::default()
+            }],
             ..service("web")
         };
         let alias = NetworkService {
@@ -208,7 +222,7 @@ mod tests {
     }
 
     async fn ask(network: &SharedNetwork, query: Vec<u8>, is_udp: bool) -> Message<Vec<u8>> {
-        let response = respond(network, &upstream::Upstream::default(), query, is_udp).await;
+        let response = respond(network, None, query, is_udp).await;
         Message::from_octets(response.expect("a response")).unwrap()
     }
 
@@ -219,11 +233,13 @@ mod tests {
             ("web.shop.svc.cluster.local", Rtype::A, Rcode::NOERROR, 1, 0),
             ("WEB.Shop.svc.cluster.LOCAL", Rtype::A, Rcode::NOERROR, 1, 0),
             ("web.shop.svc.cluster.local", Rtype::AAAA, Rcode::NOERROR, 0, 1),
+            ("web.shop.svc.cluster.local", Rtype::SRV, Rcode::NOERROR, 1, 0),
             ("none.shop.svc.cluster.local", Rtype::A, Rcode::NXDOMAIN, 0, 1),
             ("alias.shop.svc.cluster.local", Rtype::A, Rcode::NOERROR, 2, 0),
             ("alias.shop.svc.cluster.local", Rtype::CNAME, Rcode::NOERROR, 1, 1),
             ("dead.shop.svc.cluster.local", Rtype::A, Rcode::NXDOMAIN, 1, 1),
             ("circle.shop.svc.cluster.local", Rtype::A, Rcode::SERVFAIL, 0, 0),
+            ("example.org", Rtype::A, Rcode::SERVFAIL, 0, 0),
         ] {
             let response = ask(&network, query(name, rtype, Some(1232)), true).await;
             let counts = response.header_counts();
@@ -271,15 +287,15 @@ mod tests {
     async fn odd_messages_do_no_harm() {
         let (network, upstream) = (network(1), upstream::Upstream::default());
         let good = query("web.shop.svc.cluster.local", Rtype::A, None);
-        assert_eq!(respond(&network, &upstream, vec![1, 2, 3], true).await, None);
-        let response = respond(&network, &upstream, good.clone(), true).await.unwrap();
+        assert_eq!(respond(&network, Some(&upstream), vec![1, 2, 3], true).await, None);
+        let response = respond(&network, Some(&upstream), good.clone(), true).await.unwrap();
         assert_eq!(
-            respond(&network, &upstream, response, true).await,
+            respond(&network, Some(&upstream), response, true).await,
             None,
             "responses are never answered"
         );
         for length in 12..good.len() {
-            let cut = respond(&network, &upstream, good[..length].to_vec(), true).await;
+            let cut = respond(&network, Some(&upstream), good[..length].to_vec(), true).await;
             let rcode = Message::from_octets(cut.unwrap()).unwrap().header().rcode();
             assert_eq!(rcode, Rcode::FORMERR, "{length}");
         }

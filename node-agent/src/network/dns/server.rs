@@ -11,9 +11,9 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::permits::Permits;
 use super::respond;
 use super::upstream::Upstream;
 use crate::limits;
@@ -40,10 +40,10 @@ pub(crate) async fn run(network: SharedNetwork, upstream: Upstream, address: IpA
         };
         tracing::info!(address = %at, "answering DNS queries");
         was_told = false;
-        let (udp, permits) = (Arc::new(udp), Arc::new(Semaphore::new(limits::DNS_QUERIES_MAX)));
+        let udp = Arc::new(udp);
         let error = tokio::select! {
-            Err(error) = serve_udp(&network, &upstream, &udp, &permits) => error,
-            Err(error) = serve_tcp(&network, &upstream, &tcp, &permits) => error,
+            Err(error) = serve_udp(&network, &upstream, &udp) => error,
+            Err(error) = serve_tcp(&network, &upstream, &tcp) => error,
         };
         tracing::warn!(address = %at, %error, "listening for DNS queries failed; starting again");
     }
@@ -73,19 +73,22 @@ async fn serve_udp(
     network: &SharedNetwork,
     upstream: &Upstream,
     socket: &Arc<UdpSocket>,
-    permits: &Arc<Semaphore>,
 ) -> io::Result<std::convert::Infallible> {
+    let permits = Permits::default();
     let mut buffer = vec![0; usize::from(limits::DNS_UDP_BYTES_MAX)];
     loop {
         let (length, sender) = socket.recv_from(&mut buffer).await?;
-        // Beyond this many the query is dropped, and the client asks again.
-        let Ok(permit) = Arc::clone(permits).try_acquire_owned() else {
+        let query = buffer[..length].to_vec();
+        let Some(permit) = permits.take(sender.ip()) else {
+            // The cluster's names go on while other name servers are slow.
+            if let Some(response) = respond(network, None, query, true).await {
+                let _ = socket.try_send_to(&response, sender);
+            }
             continue;
         };
-        let query = buffer[..length].to_vec();
         let (network, upstream, socket) = (network.clone(), upstream.clone(), Arc::clone(socket));
         tokio::spawn(async move {
-            if let Some(response) = respond(&network, &upstream, query, true).await {
+            if let Some(response) = respond(&network, Some(&upstream), query, true).await {
                 // A client that is gone needs no response.
                 let _ = socket.send_to(&response, sender).await;
             }
@@ -98,11 +101,11 @@ async fn serve_tcp(
     network: &SharedNetwork,
     upstream: &Upstream,
     listener: &TcpListener,
-    permits: &Arc<Semaphore>,
 ) -> io::Result<std::convert::Infallible> {
+    let permits = Permits::default();
     loop {
-        let (stream, _) = listener.accept().await?;
-        let Ok(permit) = Arc::clone(permits).try_acquire_owned() else {
+        let (stream, client) = listener.accept().await?;
+        let Some(permit) = permits.take(client.ip()) else {
             continue;
         };
         let (network, upstream) = (network.clone(), upstream.clone());
@@ -123,7 +126,7 @@ async fn serve_stream(network: &SharedNetwork, upstream: &Upstream, mut stream: 
             io::Result::Ok(query)
         });
         let query = query.await??;
-        let Some(response) = respond(network, upstream, query, false).await else {
+        let Some(response) = respond(network, Some(upstream), query, false).await else {
             return Ok(());
         };
         let length = u16::try_from(response.len()).map_err(io::Error::other)?;

@@ -1,4 +1,7 @@
 //! Names of the cluster and what they stand for, as Kubernetes' DNS specification 1.1.0 has it. Pure.
+//!
+//! Programs also rely on two things that only `CoreDNS` defines: the names of services and endpoints have `SRV` records, and the
+//! endpoints of services with a cluster IP have names, too.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -39,8 +42,17 @@ pub(crate) enum Record {
     Text(&'static str),
 }
 
+/// Records that a client wants of a name of a service or an endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    /// `A` and `AAAA`.
+    Addresses,
+    /// `SRV`.
+    Ports,
+}
+
 /// Looks up a name, given as labels in lower case, the most significant one last.
-pub(crate) fn look_up(state: &NetworkState, labels: &[String]) -> Found {
+pub(crate) fn look_up(state: &NetworkState, labels: &[String], wanted: Wanted) -> Found {
     if !state.is_complete() {
         return Found::Unknown;
     }
@@ -63,11 +75,11 @@ pub(crate) fn look_up(state: &NetworkState, labels: &[String]) -> Found {
         [namespace, "svc" | "pod"] if has_services(state, namespace) => exists(),
         [address, _, "pod"] => pod_address(address),
         [name, namespace, "svc"] => match service_of(state, namespace, name) {
-            Some(service) => of_service(service),
+            Some(service) => of_service(state, service, wanted),
             None => Found::Nothing,
         },
         [first, name, namespace, "svc"] => match service_of(state, namespace, name) {
-            Some(service) => below_service(service, first),
+            Some(service) => below_service(state, service, first, wanted),
             None => Found::Nothing,
         },
         [port, protocol, name, namespace, "svc"] => match service_of(state, namespace, name) {
@@ -93,19 +105,61 @@ fn service_of<'a>(state: &'a NetworkState, namespace: &str, name: &str) -> Optio
     state.services.get(&(namespace.to_owned(), name.to_owned()))
 }
 
-fn of_service(service: &NetworkService) -> Found {
+fn of_service(state: &NetworkState, service: &NetworkService, wanted: Wanted) -> Found {
     if !service.external_name.is_empty() {
         return Found::Alias(service.external_name.trim_end_matches('.').to_lowercase());
     }
-    if !service.headless {
-        return Found::Records(addresses(service.cluster_ips.iter()).collect());
+    if service.headless {
+        return of_endpoints(state, service, &ready_endpoints(service).collect::<Vec<_>>(), wanted);
     }
-    let ready = ready_endpoints(service).map(|endpoint| &endpoint.address);
-    found_unless_empty(addresses(ready).collect())
+    Found::Records(match wanted {
+        Wanted::Addresses => addresses(service.cluster_ips.iter()).collect(),
+        Wanted::Ports => {
+            let own_name = full_name(state, service);
+            let records = service
+                .ports
+                .iter()
+                .filter_map(|port| port_record(port.port, &own_name));
+            distinct(records.collect())
+        }
+    })
 }
 
-/// `HOST.SERVICE` of an endpoint of a headless service, or `_PROTOCOL.SERVICE`, which has names below it only.
-fn below_service(service: &NetworkService, label: &str) -> Found {
+/// Records of some endpoints of a service. Without an endpoint there is no such name.
+fn of_endpoints(
+    state: &NetworkState,
+    service: &NetworkService,
+    endpoints: &[&NetworkEndpoint],
+    wanted: Wanted,
+) -> Found {
+    if endpoints.is_empty() {
+        return Found::Nothing;
+    }
+    let records: Vec<Record> = match wanted {
+        Wanted::Addresses => addresses(endpoints.iter().map(|endpoint| &endpoint.address)).collect(),
+        Wanted::Ports => {
+            let own_name = full_name(state, service);
+            let mut records = Vec::new();
+            for endpoint in endpoints {
+                let target = format!("{}.{own_name}", host_of(endpoint));
+                records.extend(endpoint.ports.iter().filter_map(|port| port_record(*port, &target)));
+            }
+            records
+        }
+    };
+    Found::Records(distinct(records))
+}
+
+/// Returns `None` for the number 0, which stands for a port that an endpoint does not have.
+fn port_record(number: u32, target: &str) -> Option<Record> {
+    Some(Record::Service {
+        port: u16::try_from(number).ok().filter(|port| *port != 0)?,
+        target: target.to_owned(),
+    })
+}
+
+/// `HOST.SERVICE` of an endpoint, or `_PROTOCOL.SERVICE`, which has names below it only.
+fn below_service(state: &NetworkState, service: &NetworkService, label: &str, wanted: Wanted) -> Found {
     if let Some(protocol) = label.strip_prefix('_') {
         let has_port = |port: &&trireme_proto::v1::NetworkServicePort| {
             !port.name.is_empty() && port.protocol.eq_ignore_ascii_case(protocol)
@@ -113,11 +167,8 @@ fn below_service(service: &NetworkService, label: &str) -> Found {
         let found = service.ports.iter().find(has_port);
         return found.map_or(Found::Nothing, |_| exists());
     }
-    if !service.headless {
-        return Found::Nothing;
-    }
     let named = ready_endpoints(service).filter(|endpoint| host_of(endpoint) == label);
-    found_unless_empty(addresses(named.map(|endpoint| &endpoint.address)).collect())
+    of_endpoints(state, service, &named.collect::<Vec<_>>(), wanted)
 }
 
 /// `_PORT._PROTOCOL.SERVICE`.
@@ -138,26 +189,26 @@ fn of_port(state: &NetworkState, service: &NetworkService, port: &str, protocol:
         return Found::Records(vec![Record::Service { port, target: own_name }]);
     }
     let records = ready_endpoints(service).filter_map(|endpoint| {
-        let port = endpoint.ports.get(index).copied().filter(|port| *port != 0)?;
-        Some(Record::Service {
-            port: u16::try_from(port).ok()?,
-            target: format!("{}.{own_name}", host_of(endpoint)),
-        })
+        port_record(
+            *endpoint.ports.get(index)?,
+            &format!("{}.{own_name}", host_of(endpoint)),
+        )
     });
     found_unless_empty(records.collect())
 }
 
 /// Records without repetitions: several slices can name one address, each with other ports.
-fn found_unless_empty(records: Vec<Record>) -> Found {
+fn distinct(mut records: Vec<Record>) -> Vec<Record> {
     let mut known = HashSet::new();
-    let records: Vec<Record> = records
-        .into_iter()
-        .filter(|record| known.insert(record.clone()))
-        .collect();
+    records.retain(|record| known.insert(record.clone()));
+    records
+}
+
+fn found_unless_empty(records: Vec<Record>) -> Found {
     if records.is_empty() {
         Found::Nothing
     } else {
-        Found::Records(records)
+        Found::Records(distinct(records))
     }
 }
 
@@ -303,8 +354,12 @@ mod tests {
 
     /// The result in short: records with commas, `-` for a name without any, `!` for no such name, `>` before an alias.
     fn found(state: &NetworkState, name: &str) -> String {
+        found_for(state, name, Wanted::Addresses)
+    }
+
+    fn found_for(state: &NetworkState, name: &str, wanted: Wanted) -> String {
         let labels: Vec<String> = name.split('.').map(str::to_owned).collect();
-        match look_up(state, &labels) {
+        match look_up(state, &labels, wanted) {
             Found::Elsewhere => "elsewhere".into(),
             Found::Unknown => "unknown".into(),
             Found::Nothing => "!".into(),
@@ -332,7 +387,8 @@ mod tests {
             ("_tcp.web.shop.svc.cluster.local", "-"),
             ("_udp.web.shop.svc.cluster.local", "!"),
             ("_http._udp.web.shop.svc.cluster.local", "!"),
-            ("10-128-0-9.web.shop.svc.cluster.local", "!"),
+            ("10-128-0-9.web.shop.svc.cluster.local", "10.128.0.9"),
+            ("10-128-0-8.web.shop.svc.cluster.local", "!"),
             ("db.shop.svc.cluster.local", "10.128.0.5,10.128.0.6"),
             ("db-0.db.shop.svc.cluster.local", "10.128.0.5"),
             ("10-128-0-6.db.shop.svc.cluster.local", "10.128.0.6"),
@@ -360,6 +416,25 @@ mod tests {
             ("1.2.0.192.in-addr.arpa", "elsewhere"),
         ] {
             assert_eq!(found(&state, name), expected, "{name}");
+        }
+    }
+
+    /// Members of a `StatefulSet` find each other in this way.
+    #[test]
+    fn names_of_services_and_endpoints_have_all_their_ports() {
+        let state = state();
+        for (name, expected) in [
+            ("web", "80 web,53 web"),
+            ("10-128-0-9.web", "8080 10-128-0-9.web"),
+            ("db", "8080 db-0.db,8080 10-128-0-6.db"),
+            ("db-0.db", "8080 db-0.db"),
+            ("db-2.db", "!"),
+            ("empty", "!"),
+            ("out", ">example.org"),
+        ] {
+            let suffix = ".shop.svc.cluster.local";
+            let found = found_for(&state, &format!("{name}{suffix}"), Wanted::Ports);
+            assert_eq!(found.replace(suffix, ""), expected, "{name}");
         }
     }
 

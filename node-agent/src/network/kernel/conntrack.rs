@@ -33,9 +33,6 @@ pub(in crate::network) struct Flow {
 }
 
 /// Ends the connections that `is_stale` chooses among those of a protocol, or among all; returns their number.
-///
-/// # Errors
-/// See [`KernelError`].
 pub(in crate::network) fn end_flows(
     protocol: Option<Protocol>,
     mut is_stale: impl FnMut(&Flow) -> bool,

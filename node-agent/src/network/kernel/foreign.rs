@@ -56,9 +56,6 @@ struct Chain {
 
 /// Finds chains that stop every packet of pods which no rule of theirs accepts. A chain is left out if a rule there, or in a chain
 /// that it calls, names one of the ranges: then it knows of the pods. A drop counts more than our accept, whatever the order.
-///
-/// # Errors
-/// See [`KernelError`].
 pub(in crate::network) fn stopping_chains(ranges: &[AddressRange]) -> Result<BTreeSet<StoppingChain>, KernelError> {
     let failed = |error: Errno| KernelError::Socket(error.into());
     let mut socket = Socket::open(0)?;

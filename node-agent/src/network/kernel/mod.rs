@@ -134,9 +134,6 @@ impl Kernel {
     }
 
     /// Removes tables, whether they exist or not.
-    ///
-    /// # Errors
-    /// See [`KernelError`].
     pub(super) fn remove<'a>(&mut self, tables: impl Iterator<Item = (Family, &'a str)>) -> Result<(), KernelError> {
         let mut batch = Batch::new();
         for (family, name) in tables {
@@ -199,11 +196,7 @@ impl Monitor {
         own_ports: impl IntoIterator<Item = u32>,
         tables: impl IntoIterator<Item = String>,
     ) -> Result<Self, KernelError> {
-        #[expect(
-            deprecated,
-            reason = "its successor is unsafe, for types that change their descriptor; this one does not"
-        )]
-        let socket = AsyncFd::new(Socket::open(NFTABLES_GROUP)?).map_err(KernelError::Socket)?;
+        let socket = crate::descriptor::awaitable(Socket::open(NFTABLES_GROUP)?).map_err(KernelError::Socket)?;
         Ok(Self {
             socket,
             own_ports: own_ports.into_iter().collect(),

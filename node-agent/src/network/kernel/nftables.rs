@@ -323,6 +323,7 @@ const TRANSPORT_HEADER: u32 = 2;
 const META_MARK: u32 = 3;
 const META_INTERFACE: u32 = 4;
 const META_PROTOCOL: u32 = 16;
+const META_INTERFACE_GROUP: u32 = 21;
 // Operators of `cmp` expressions (`enum nft_cmp_ops`).
 const EQUAL: u32 = 0;
 const NOT_EQUAL: u32 = 1;
@@ -425,6 +426,7 @@ impl Expressions<'_, '_> {
                 self.meta(META_INTERFACE);
                 self.compare(NOT_EQUAL, &LOOPBACK.to_ne_bytes());
             }
+            Match::ForgedByPod => self.forged_by_pod(),
             Match::Marked(bits) => {
                 self.meta(META_MARK);
                 self.mask(*bits, 0);
@@ -445,6 +447,21 @@ impl Expressions<'_, '_> {
             socket.number(2, REGISTER);
         });
         self.compare(EQUAL, &[0]);
+    }
+
+    /// Requires a pod's interface, and that the way back to the source is another one.
+    fn forged_by_pod(&mut self) {
+        const INTERFACE: u32 = 1;
+        const OF_SOURCE: u32 = 1;
+        const BY_ARRIVING_INTERFACE: u32 = 1 << 3;
+        self.meta(META_INTERFACE_GROUP);
+        self.compare(EQUAL, &crate::network::POD_INTERFACE_GROUP.to_ne_bytes());
+        self.add("fib", |fib| {
+            fib.number(1, REGISTER);
+            fib.number(2, INTERFACE);
+            fib.number(3, OF_SOURCE | BY_ARRIVING_INTERFACE);
+        });
+        self.compare(EQUAL, &0_u32.to_ne_bytes());
     }
 
     fn opened_to(&mut self, address: std::net::IpAddr) {
@@ -506,7 +523,8 @@ impl Expressions<'_, '_> {
                 self.look_up(key, map);
                 self.set_mark();
             }
-            Action::Remember { key, map, seconds } => self.remember(key, map, *seconds),
+            Action::Remember { key, map, seconds } => self.change_element(key, map, Some(*seconds)),
+            Action::Forget { key, map } => self.change_element(key, map, None),
             Action::Redirect { key, map } => self.redirect(key, map),
             // The kernel expects no data.
             Action::Untrack => self.list.nest(1, |expression| expression.text(1, "notrack")),
@@ -545,8 +563,10 @@ impl Expressions<'_, '_> {
         });
     }
 
-    fn remember(&mut self, key: &[Field], map: &str, seconds: u32) {
+    /// Stores the mark under the key for some seconds, or removes the element. The kernel wants a value for both.
+    fn change_element(&mut self, key: &[Field], map: &str, seconds: Option<u32>) {
         const UPDATE: u32 = 1;
+        const DELETE: u32 = 2;
         const MILLISECONDS: u64 = 1000;
         self.load(key);
         let value = REGISTER + register_length(key, self.family) / 4;
@@ -556,10 +576,12 @@ impl Expressions<'_, '_> {
         });
         self.add("dynset", |set| {
             set.text(1, map);
-            set.number(3, UPDATE);
+            set.number(3, if seconds.is_some() { UPDATE } else { DELETE });
             set.number(4, REGISTER);
             set.number(5, value);
-            set.bytes(6, &(u64::from(seconds) * MILLISECONDS).to_be_bytes());
+            if let Some(seconds) = seconds {
+                set.bytes(6, &(u64::from(seconds) * MILLISECONDS).to_be_bytes());
+            }
         });
     }
 

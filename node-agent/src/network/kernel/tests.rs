@@ -1,8 +1,9 @@
 //! The cases of the plan against a real kernel.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::ops::Range;
+use std::time::Duration;
 
 use super::{Kernel, Monitor, end_flows, stopping_chains};
 use crate::network::lab::{Call, Lab, Reply, caller_address, serve};
@@ -138,7 +139,7 @@ fn clients_with_affinity_keep_their_endpoint() {
     let mut service = cases::service([A, B, C, D].map(cases::endpoint));
     service.affinity_seconds = 600;
     service.external_local = true;
-    let mut plan = cases::plan(&cases::state([service]));
+    let mut plan = cases::plan(&cases::state([service.clone()]));
     write_plan(&lab, plan.tables_mut());
     write_pods(&lab);
     for (from, to, port) in [
@@ -155,6 +156,24 @@ fn clients_with_affinity_keep_their_endpoint() {
         assert_eq!(replies.len(), 1, "{from}: {replies:?}");
         assert!(matches!(replies.first(), Some(Reply::From(..))), "{from}: {replies:?}");
     }
+    // A client whose endpoint is gone keeps the next one.
+    let call = Call {
+        from: NODE,
+        to: SocketAddr::new(address(cases::CLUSTER_IP), cases::PORT),
+        protocol: Protocol::Tcp,
+    };
+    let Reply::From(gone, _) = lab.call(&[call]).remove(0) else {
+        panic!("no endpoint answers");
+    };
+    service.endpoints.retain(|endpoint| address(&endpoint.address) != gone);
+    plan.update(
+        &cases::state([service]),
+        &all_changes(),
+        &BTreeSet::from([address(NODE)]),
+    );
+    write_plan(&lab, plan.tables_mut());
+    let replies: BTreeSet<Reply> = (0..CALLS).flat_map(|_| lab.call(&[call])).collect();
+    assert!(matches!(Vec::from_iter(&replies)[..], [Reply::From(..)]), "{replies:?}");
     lab.node.command("nft list ruleset");
 }
 
@@ -183,7 +202,7 @@ fn a_service_has_addresses_of_both_families() {
     }
 }
 
-/// While the agent restarts, another node answers the DNS queries of its pods. Nobody is refused: programs would take that for an
+/// While the agent restarts, another node answers the DNS queries of its pods. No query is refused: programs would take that for an
 /// answer.
 #[test]
 fn dns_queries_find_a_server() {
@@ -194,7 +213,7 @@ fn dns_queries_find_a_server() {
     let Some(lab) = Lab::new() else { return };
     let is_known = lab.node.run(|| Kernel::open().unwrap().takes(&listener_probe()));
     assert!(is_known && lab.node.command("nft list tables").is_empty());
-    let mut plan = ServicePlan::new("here", TABLE_NAME).relay_dns(true);
+    let mut plan = ServicePlan::new("here", TABLE_NAME).relay_dns(true).guard_tunnel(8472);
     plan.update(&cases::state([]), &all_changes(), &BTreeSet::from([address(NODE)]));
     write_plan(&lab, plan.tables_mut());
     lab.node.command(&format!("ip address add {DNS}/32 dev lo"));
@@ -303,6 +322,28 @@ fn check_random_policies(seeds: Range<u64>, world_of: fn(World) -> World, addres
         }
     }
     lab.node.command("nft list ruleset");
+}
+
+/// Policies know pods by their addresses.
+#[test]
+fn a_pod_sends_from_its_own_address_only() {
+    let Some(lab) = Lab::new() else { return };
+    write_pods(&lab);
+    let families: [fn(IpAddr) -> IpAddr; 2] = [|address| address, cases::twin];
+    for address_of in families {
+        let to = SocketAddr::new(address_of(address(B)), 9);
+        let receiver = lab.end(B).run(move || UdpSocket::bind(to).unwrap());
+        let forged = address_of(address(C));
+        lab.end(A).command(&format!("ip address add {forged} dev eth0 nodad"));
+        let own = address_of(address(A));
+        lab.end(A).run(move || {
+            for source in [forged, own] {
+                UdpSocket::bind((source, 0)).unwrap().send_to(b"?", to).unwrap();
+            }
+        });
+        receiver.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        assert_eq!(receiver.recv_from(&mut [0]).unwrap().1.ip(), own);
+    }
 }
 
 #[test]

@@ -32,8 +32,9 @@ pub(super) struct SetNote<'a> {
     pub(super) set: &'a Set,
 }
 
-/// A comment of a table or a rule.
+/// A comment of a table or a rule. A long one is cut: users choose the names in it.
 pub(super) fn comment(text: &str) -> Vec<u8> {
+    let text = &text[..text.floor_char_boundary(crate::limits::FILTER_COMMENT_BYTES_MAX)];
     let mut bytes = Vec::new();
     put(&mut bytes, 0, &[text.as_bytes(), &[0]].concat());
     bytes
@@ -159,5 +160,11 @@ mod tests {
             0014000407000000010c00040c00000001040c0000000114000407000000010c00040b0000000104\
             02000000060400000000";
         assert_eq!(hex::encode(note.bytes()), expected);
+    }
+
+    #[test]
+    fn the_longest_name_of_a_policy_fits_a_comment() {
+        let note = comment(&format!("{}/{}", "n".repeat(63), "p".repeat(253)));
+        assert_eq!(usize::from(note[1]), crate::limits::FILTER_COMMENT_BYTES_MAX + 1);
     }
 }

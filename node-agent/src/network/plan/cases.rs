@@ -495,6 +495,15 @@ fn a_node_that_does_not_answer_for_others_is_not_asked() {
 }
 
 #[test]
+fn a_range_of_services_does_not_cut_off_another_node() {
+    let mut state = state([]);
+    state.settings.service_cidrs.push("10.77.0.2/31".into());
+    let to = SocketAddr::new(address("10.77.0.2"), 22);
+    let found = outcomes(&plan(&state), Caller::Node, to, Protocol::Tcp);
+    assert!(found.iter().all(|outcome| outcome.starts_with("Passed")), "{found:?}");
+}
+
+#[test]
 fn a_cluster_in_the_machines_own_network_does_not_cut_it_off() {
     let to = SocketAddr::new(address(OUTSIDE), 22);
     for (range, expected) in [
@@ -573,4 +582,74 @@ fn a_client_with_affinity_keeps_its_endpoint_while_it_lives() {
     assert_eq!(call(&[B, C, D], 0), C, "others come and go");
     assert_eq!(call(&[A, B], 1), B, "its endpoint is gone");
     assert_eq!(call(&[A, B, C], 2), B);
+}
+
+#[test]
+fn others_cannot_pass_for_the_machine_itself() {
+    let plan = plan(&state([]));
+    let packet = Packet {
+        source: address("127.0.0.2"),
+        destination: SocketAddr::new(address(NODE), 123),
+        protocol: Protocol::Udp,
+        is_from_host: false,
+    };
+    let tables: Vec<_> = plan.tables().collect();
+    assert_eq!(Machine::new([address(NODE)]).walk(&tables, packet), Outcome::Dropped);
+}
+
+/// Packets in the tunnel can have any source address, which would get them around policies.
+#[test]
+fn only_nodes_use_the_tunnel() {
+    const TUNNEL: u16 = 8472;
+    const OTHER_NODE: &str = "10.77.0.2";
+    let mut service = service([endpoint(OTHER_NODE)]);
+    service.ports[0].protocol = "UDP".into();
+    service.endpoints[0].ports = vec![TUNNEL.into()];
+    let mut state = state([service]);
+    let passes = |state: &NetworkState, from: &str, to: &str, port: u16| {
+        let mut plan = ServicePlan::new("here", "test").guard_tunnel(TUNNEL);
+        plan.update(state, &super::policy_worlds::all_changes(), &[address(NODE)].into());
+        let packet = Packet {
+            source: address(from),
+            destination: SocketAddr::new(address(to), port),
+            protocol: Protocol::Udp,
+            is_from_host: false,
+        };
+        let tables: Vec<_> = plan.tables().collect();
+        Machine::new([address(NODE)]).walk(&tables, packet) != Outcome::Dropped
+    };
+    for (from, to, port, expected) in [
+        (OTHER_NODE, NODE, TUNNEL, true),
+        (A, C, TUNNEL, true),
+        (OUTSIDE, NODE, TUNNEL, false),
+        (A, NODE, TUNNEL, false),
+        (A, OTHER_NODE, TUNNEL, false),
+        (A, CLUSTER_IP, PORT, false),
+        (OTHER_NODE, NODE, NODE_PORT, false),
+    ] {
+        assert_eq!(passes(&state, from, to, port), expected, "{from} -> {to}:{port}");
+    }
+    state.nodes.remove("there");
+    assert!(passes(&state, OUTSIDE, NODE, TUNNEL), "one machine has no tunnel");
+}
+
+#[test]
+fn the_address_of_a_load_balancer_does_not_lead_to_programs_of_the_node() {
+    let balanced = with(service([endpoint(B)]), |service| {
+        service.load_balancer_ips = vec![BALANCER.into()];
+    });
+    let mut state = state([balanced]);
+    state.nodes.get_mut("here").unwrap().announced_addresses = vec![BALANCER.into(), NODE.into()];
+    for (to, port, expected) in [
+        (BALANCER, PORT, "Passed"),
+        (BALANCER, 22, "Refused"),
+        (NODE, 22, "Passed"),
+    ] {
+        let to = SocketAddr::new(address(to), port);
+        let found = outcomes(&plan(&state), Caller::Outside, to, Protocol::Tcp);
+        assert!(
+            found.iter().all(|outcome| outcome.starts_with(expected)),
+            "{to}: {found:?}"
+        );
+    }
 }

@@ -15,21 +15,26 @@ use crate::network::local::{LocalPod, LocalPods};
 use crate::network::range::AddressRange;
 use crate::network::state::{Changes, Key, NetworkState};
 
+/// Before the kernel tracks connections, so that a forged packet is part of none.
+const PRIORITY_SOURCES: i32 = -310;
 /// After the services, so that a pod's host port never takes a service's connections.
 const PRIORITY_REDIRECT: i32 = -99;
 const PRIORITY_EGRESS: i32 = 0;
 const PRIORITY_INGRESS: i32 = 1;
 const PRIORITY_MASQUERADE: i32 = 100;
-/// Digits of a hash in names.
-const HASH_BYTES: usize = 4;
+/// Bytes of the hash in the name of a table.
+const TABLE_HASH_BYTES: usize = 4;
+/// Bytes of the hash in the name of a chain for policies. Pods whose chains have one name share their rules, so a user must not
+/// find a policy's name that yields the hash of another.
+const PROFILE_HASH_BYTES: usize = 12;
 
 /// Name of the tables of an agent.
 pub(crate) fn table_name(instance: &str) -> String {
-    format!("trireme-pods-{}", short_hash(instance))
+    format!("trireme-pods-{}", short_hash(instance, TABLE_HASH_BYTES))
 }
 
-fn short_hash(text: &str) -> String {
-    hex::encode(&crate::network::hash(text)[..HASH_BYTES])
+fn short_hash(text: &str, bytes: usize) -> String {
+    hex::encode(&crate::network::hash(text)[..bytes])
 }
 
 /// The wanted tables of one agent's pods, kept up to date by [`PodPlan::update`].
@@ -67,6 +72,8 @@ struct FamilyPlan {
     /// Chains and sets of policies.
     chains: BTreeSet<String>,
     sets: BTreeSet<String>,
+    /// See [`PolicyChains::incomplete`].
+    incomplete: BTreeSet<String>,
 }
 
 impl PodPlan {
@@ -90,6 +97,12 @@ impl PodPlan {
     pub(crate) fn tables_mut(&mut self) -> impl Iterator<Item = &mut Table> {
         let used = self.families.iter_mut().filter(|family| family.is_used());
         used.map(|family| &mut family.table)
+    }
+
+    /// The policies that have a rule for which there is no room, as `NAMESPACE/NAME`.
+    pub(crate) fn incomplete_policies(&self) -> BTreeSet<String> {
+        let families = self.families.iter();
+        families.flat_map(|family| &family.incomplete).cloned().collect()
     }
 
     /// Takes what changed for existing connections since the last call; `None` if nothing did.
@@ -187,6 +200,13 @@ impl FamilyPlan {
         table.add_set("host-ports", &FRONT, &endpoint, SetKind::Exact);
         let of_any_address = [Field::Protocol, Field::Port];
         table.add_set("host-ports-any", &of_any_address, &endpoint, SetKind::Exact);
+        let base = Base {
+            kind: BaseKind::Filter,
+            hook: Hook::Prerouting,
+            priority: PRIORITY_SOURCES,
+        };
+        let forged = Rule::new([Match::ForgedByPod], Action::Drop).comment("policies know pods by their addresses");
+        table.set_chain("sources", Some(base), vec![forged]);
         Self {
             table,
             udp_host_ports: HostPorts::new(),
@@ -196,6 +216,7 @@ impl FamilyPlan {
             counts: BTreeMap::new(),
             chains: BTreeSet::new(),
             sets: BTreeSet::new(),
+            incomplete: BTreeSet::new(),
         }
     }
 
@@ -300,6 +321,8 @@ impl FamilyPlan {
     fn write_policies(&mut self, state: &NetworkState, pods: &LocalPods) -> bool {
         let family = self.table.family;
         let mut references = References::default();
+        let mut rooms: BTreeMap<&str, usize> = BTreeMap::new();
+        self.incomplete.clear();
         let mut chains: BTreeMap<String, Vec<Rule>> = BTreeMap::new();
         let mut members: BTreeMap<(Direction, String), BTreeMap<Bytes, Bytes>> = BTreeMap::new();
         for (pod, address) in pods_of(pods, family) {
@@ -315,7 +338,11 @@ impl FamilyPlan {
                 if chains.contains_key(&name) {
                     continue;
                 }
-                let written = PolicyChains::new(&policies, (pod, direction, family), &name);
+                let room = rooms
+                    .entry(pod.namespace.as_str())
+                    .or_insert(crate::limits::POLICY_RULES_PER_NAMESPACE_MAX);
+                let written = PolicyChains::new(&policies, (pod, direction, family), &name, room);
+                self.incomplete.extend(written.incomplete);
                 references.peer_sets.extend(written.references.peer_sets);
                 references.ports.extend(written.references.ports);
                 chains.extend(written.blocks);
@@ -458,5 +485,5 @@ fn profile_name(pod: &LocalPod, direction: Direction, policies: &[&trireme_proto
             let _ = writeln!(text, "{} {} {}", port.name, port.protocol, port.container_port);
         }
     }
-    format!("{}-{}", direction.name(), short_hash(&text))
+    format!("{}-{}", direction.name(), short_hash(&text, PROFILE_HASH_BYTES))
 }

@@ -124,20 +124,40 @@ pub fn isolating<'a>(state: &'a NetworkState, pod: &LocalPod, direction: Directi
 /// Chains for the pods that the same policies isolate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PolicyChains {
-    /// The rules for new connections. What they do not accept is dropped.
+    /// The rules for new connections. Connections that no rule accepts are dropped.
     pub(crate) rules: Vec<Rule>,
     /// Chains that the rules call, by name.
     pub(crate) blocks: Vec<(String, Vec<Rule>)>,
     /// Sets that the rules refer to.
     pub(crate) references: References,
+    /// Policies of which a rule did not fit, as `NAMESPACE/NAME`. Such a rule allows nothing.
+    pub(crate) incomplete: BTreeSet<String>,
+}
+
+/// Returns the number of the kernel's rules that a rule of a policy takes at most.
+fn size_of_rule(rule: &NetworkPolicyRule, pod: &LocalPod) -> usize {
+    // Several containers can have a port of one name.
+    let numbers = |port: &NetworkPolicyPort| match port.name.as_str() {
+        "" => 1,
+        name => pod.ports.iter().filter(|own| own.name == name).count().max(1),
+    };
+    let ports: usize = rule.ports.iter().map(numbers).sum();
+    let peers = rule.peer_sets.len() + rule.blocks.len();
+    let excepting = rule.blocks.iter().filter(|block| !block.except.is_empty());
+    let exceptions: usize = excepting.map(|block| block.except.len() + 1).sum();
+    peers.max(1).saturating_mul(ports.max(1)).saturating_add(exceptions)
 }
 
 impl PolicyChains {
     /// The chains for a pod that these policies isolate in a direction. `name` starts the names of further chains.
+    ///
+    /// `room` is the number of the kernel's rules that the pod's namespace has left. Each peer takes one for each port, so a single
+    /// policy could use up the node's memory.
     pub(crate) fn new(
         policies: &[&NetworkPolicyRules],
         (pod, direction, family): (&LocalPod, Direction, Family),
         name: &str,
+        room: &mut usize,
     ) -> Self {
         let mut chains = Self::default();
         for policy in policies {
@@ -146,6 +166,13 @@ impl PolicyChains {
                 Direction::Egress => &policy.egress,
             };
             for rule in rules {
+                let Some(left) = room.checked_sub(size_of_rule(rule, pod)) else {
+                    chains
+                        .incomplete
+                        .insert(format!("{}/{}", policy.namespace, policy.name));
+                    continue;
+                };
+                *room = left;
                 chains.allow(policy, rule, (pod, direction, family), name);
             }
         }

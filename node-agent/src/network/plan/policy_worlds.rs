@@ -420,3 +420,73 @@ fn a_host_port_takes_nothing_from_a_service() {
     };
     assert_eq!(outcome, reached);
 }
+
+/// The hashes of these two names begin with the same four bytes.
+#[test]
+fn a_policy_cannot_take_the_place_of_another_by_its_name() {
+    let mut world = World::new(0);
+    let policies = [("p36952", A, true), ("p161368", B, false)].map(|(name, pod, is_open)| {
+        let anyone = NetworkPolicyRule {
+            any_peer: true,
+            ..NetworkPolicyRule::default()
+        };
+        let policy = NetworkPolicyRules {
+            namespace: "default".into(),
+            name: name.into(),
+            pod_selector: Some(LabelSelector {
+                match_labels: labels(pod),
+                ..LabelSelector::default()
+            }),
+            isolates_egress: true,
+            egress: is_open.then_some(anyone).into_iter().collect(),
+            ..NetworkPolicyRules::default()
+        };
+        (("default".to_owned(), name.to_owned()), policy)
+    });
+    world.state.policies = policies.into();
+    let mut plan = PodPlan::new("node");
+    plan.update(&world.state, &all_changes(), &world.pods);
+    let is_allowed = [A, B].map(|pod| {
+        let packet = Packet {
+            source: address(pod),
+            destination: SocketAddr::new(address(C), POD_PORT),
+            protocol: Protocol::Tcp,
+            is_from_host: false,
+        };
+        is_forwarded(plan.tables().next().unwrap(), packet, address(C))
+    });
+    assert_eq!(is_allowed, [true, false]);
+}
+
+#[test]
+fn a_rule_that_takes_too_much_room_allows_nothing_and_harms_no_other() {
+    let to_ports = |peers: u64, ports: std::ops::Range<u32>| NetworkPolicyRule {
+        peer_sets: (1..=peers).collect(),
+        ports: ports
+            .map(|port| NetworkPolicyPort {
+                protocol: "TCP".into(),
+                port,
+                ..NetworkPolicyPort::default()
+            })
+            .collect(),
+        ..NetworkPolicyRule::default()
+    };
+    let peers = u64::try_from(crate::limits::POLICY_RULES_PER_NAMESPACE_MAX / 100 + 1).unwrap();
+    let policy = NetworkPolicyRules {
+        namespace: "default".into(),
+        name: "large".into(),
+        isolates_ingress: true,
+        ingress: vec![to_ports(peers, 100..200), to_ports(1, 200..201)],
+        ..NetworkPolicyRules::default()
+    };
+    let mut world = World::new(0);
+    world.state.policies = [(("default".to_owned(), "large".to_owned()), policy)].into();
+    for pod in world.state.pods.values_mut() {
+        pod.peer_sets = vec![1];
+    }
+    let mut plan = PodPlan::new("test");
+    plan.update(&world.state, &all_changes(), &world.pods);
+    assert!(!plan_allows(&plan, C, A, Protocol::Tcp, 100));
+    assert!(plan_allows(&plan, C, A, Protocol::Tcp, 200));
+    assert_eq!(Vec::from_iter(plan.incomplete_policies()), ["default/large"]);
+}

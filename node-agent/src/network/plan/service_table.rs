@@ -58,6 +58,7 @@ pub(crate) struct ServicePlan {
     node: String,
     answers_others: bool,
     finds_listeners: bool,
+    tunnel_port: Option<u16>,
     settings: NetworkSettings,
     local: LocalNodes,
     /// The services that claim a front, in the order of their names. The first one gets it.
@@ -81,13 +82,15 @@ struct FamilyTable {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Shape {
     service_cidrs: Vec<AddressRange>,
-    /// Those of them in which this machine's own network has no addresses.
+    /// Those of them in which neither this machine nor another node has an address.
     closed_cidrs: Vec<AddressRange>,
     pod_cidrs: Vec<AddressRange>,
     local_pod_cidrs: Vec<AddressRange>,
     dns_addresses: Vec<IpAddr>,
-    /// Other nodes answer DNS queries while nobody does so here.
+    /// Other nodes answer DNS queries while no agent does so here.
     relays_dns: bool,
+    /// UDP port of the tunnel between nodes; `None` if the cluster has no other machine.
+    tunnel_port: Option<u16>,
     /// For callers inside the cluster, then for those outside: numbers of endpoints, and the same with session affinity.
     scopes: [ScopeShape; 2],
 }
@@ -126,6 +129,7 @@ impl ServicePlan {
             node: node.to_owned(),
             answers_others: false,
             finds_listeners: false,
+            tunnel_port: None,
             settings: NetworkSettings::default(),
             local: LocalNodes::default(),
             claims: BTreeMap::new(),
@@ -135,10 +139,16 @@ impl ServicePlan {
         }
     }
 
-    /// Takes DNS queries of other nodes, and lets other nodes answer while nobody does so on this machine. The latter needs a
+    /// Takes DNS queries of other nodes, and lets other nodes answer while no agent does so on this machine. The latter needs a
     /// kernel that takes [`listener_probe`]. The agents must connect the pods.
     pub(crate) fn relay_dns(mut self, finds_listeners: bool) -> Self {
         (self.answers_others, self.finds_listeners) = (true, finds_listeners);
+        self
+    }
+
+    /// Keeps everything but nodes away from the tunnel at this UDP port.
+    pub(crate) fn guard_tunnel(mut self, port: u16) -> Self {
+        self.tunnel_port = Some(port);
         self
     }
 
@@ -183,7 +193,12 @@ impl ServicePlan {
                 is_complete = true;
                 self.update_ranges();
             }
-            self.close_ranges(machine);
+            let nodes = state.nodes.values();
+            let nodes = nodes.flat_map(|node| node.addresses.iter().chain(&node.external_addresses));
+            let nodes: BTreeSet<IpAddr> = nodes.filter_map(|text| text.parse().ok()).collect();
+            self.close_ranges(&(machine | &nodes));
+            self.update_tunnel(&nodes, machine);
+            self.update_announced(state, &nodes);
             self.update_dns(state);
         }
         if is_complete {
@@ -257,14 +272,37 @@ impl ServicePlan {
         self.set_fronts(&Owner::default(), wanted.collect());
     }
 
+    /// Notes the addresses that this machine has for load balancers only.
+    fn update_announced(&mut self, state: &NetworkState, nodes: &BTreeSet<IpAddr>) {
+        let own = self.local.names.iter().filter_map(|name| state.nodes.get(name));
+        let texts = own.flat_map(|node| &node.announced_addresses);
+        let announced: BTreeSet<IpAddr> = texts.filter_map(|text| text.parse().ok()).collect();
+        let announced = &announced - nodes;
+        for family in &mut self.tables {
+            fill_addresses(&mut family.table, "announced", &announced);
+        }
+    }
+
+    /// `nodes` are the addresses of all nodes.
+    fn update_tunnel(&mut self, nodes: &BTreeSet<IpAddr>, machine: &BTreeSet<IpAddr>) {
+        // A cluster on one machine has no tunnel, and leaves the port to other programs.
+        let is_spread = nodes.iter().any(|node| !node.is_loopback() && !machine.contains(node));
+        for FamilyTable { table, shape, .. } in &mut self.tables {
+            let mut own = self.local.addresses.iter();
+            let has_family = own.any(|address| Family::of(*address) == table.family);
+            shape.tunnel_port = self.tunnel_port.filter(|_| is_spread && has_family);
+            fill_addresses(table, "nodes", nodes);
+        }
+    }
+
     /// Finds the ranges in which every address is a service's. A cluster can be in the network of its machines by mistake; that
     /// must not cut them off.
-    fn close_ranges(&mut self, machine: &BTreeSet<IpAddr>) {
+    fn close_ranges(&mut self, machines: &BTreeSet<IpAddr>) {
         for FamilyTable { shape, .. } in &mut self.tables {
             let is_own = |range: &AddressRange, address: &IpAddr| {
                 range.contains(*address) && !shape.dns_addresses.contains(address)
             };
-            let is_closed = |range: &&AddressRange| !machine.iter().any(|address| is_own(range, address));
+            let is_closed = |range: &&AddressRange| !machines.iter().any(|address| is_own(range, address));
             shape.closed_cidrs = shape.service_cidrs.iter().filter(is_closed).copied().collect();
         }
     }
@@ -452,7 +490,10 @@ fn endpoint_mark(endpoint: &[u8], taken: &mut BTreeSet<u32>) -> u32 {
 impl FamilyTable {
     fn new(family: Family, name: &str) -> Self {
         let mut table = Table::new(family, name, "Trireme sends packets for services to their endpoints");
-        table.add_set("cluster-ips", &[Field::Destination], &[], SetKind::Exact);
+        for set in ["cluster-ips", "announced"] {
+            table.add_set(set, &[Field::Destination], &[], SetKind::Exact);
+        }
+        table.add_set("nodes", &[Field::Source], &[], SetKind::Exact);
         for set in ["external", "refused", "dropped", "local-only", "restricted"] {
             table.add_set(set, &FRONT, &[], SetKind::Exact);
         }
@@ -514,10 +555,11 @@ impl FamilyTable {
         let (filter, nat) = (BaseKind::Filter, BaseKind::Nat);
         let table = &mut self.table;
         if table.family == Family::V4 {
-            let loopback = to(AddressRange::single(Ipv4Addr::LOCALHOST.into()).widen(8), false);
-            let guard = Rule::new([Match::NotFromLoopback, loopback], Action::Drop);
-            let guard = guard.comment("route_localnet must not open this machine's loopback addresses to others");
-            table.set_chain("guard", base(filter, Hook::Prerouting, PRIORITY_GUARD), vec![guard]);
+            table.set_chain(
+                "guard",
+                base(filter, Hook::Prerouting, PRIORITY_GUARD),
+                loopback_rules(),
+            );
         }
         for (name, hook) in [
             ("clients-prerouting", Hook::Prerouting),
@@ -570,7 +612,8 @@ impl FamilyTable {
         let leaving = vec![Rule::new([], Action::Goto("from-elsewhere".into()))];
         table.set_chain("output", base(nat, Hook::Output, PRIORITY_REDIRECT), leaving);
         for (name, hook) in [("refuse-prerouting", Hook::Prerouting), ("refuse-output", Hook::Output)] {
-            table.set_chain(name, base(filter, hook, PRIORITY_REFUSE), refuse_rules(&shape));
+            let rules = [tunnel_rules(&shape, hook), refuse_rules(&shape)].concat();
+            table.set_chain(name, base(filter, hook, PRIORITY_REFUSE), rules);
         }
         let undelivered = shape.dns_addresses.iter().map(|address| {
             let rule = Rule::new([Match::Undelivered(*address)], Action::Drop);
@@ -599,6 +642,14 @@ impl FamilyTable {
             leave_rules(&shape, table.family),
         );
     }
+}
+
+/// Makes the addresses of the table's family the only elements of a set.
+fn fill_addresses(table: &mut Table, set: &str, addresses: &BTreeSet<IpAddr>) {
+    let own = addresses.iter().filter(|address| Family::of(**address) == table.family);
+    let elements = own.map(|address| (BytesBuilder::default().address(*address).build(), Bytes::default()));
+    let elements: BTreeMap<Bytes, Bytes> = elements.collect();
+    table.fill(set, &elements);
 }
 
 fn front_and(last: Field) -> Vec<Field> {
@@ -638,6 +689,16 @@ const fn mark_masquerade() -> Action {
         and: u32::MAX,
         or: MASQUERADE_MARK,
     }
+}
+
+/// Drops packets of others to and from loopback addresses. Programs trust such addresses.
+fn loopback_rules() -> Vec<Rule> {
+    let loopback = AddressRange::single(Ipv4Addr::LOCALHOST.into()).widen(8);
+    let rules = [to(loopback, false), from(loopback)].map(|end| {
+        let rule = Rule::new([Match::NotFromLoopback, end], Action::Drop);
+        rule.comment("route_localnet must not open this machine's loopback addresses to others")
+    });
+    rules.into()
 }
 
 /// Drops callers that the source ranges of a load balancer exclude.
@@ -733,6 +794,11 @@ fn affinity_rules(shape: &ScopeShape, scope: Scope, seconds: u32) -> Vec<Rule> {
     rules.push(Rule::new([Match::AnyMark], remember()));
     rules.extend(redirect.iter().cloned());
     // The client is new, or its endpoint is gone.
+    let forget = Action::Forget {
+        key: client_key(),
+        map: "sticky-clients".to_owned(),
+    };
+    rules.push(Rule::new([], forget));
     rules.extend(shape.sticky_counts.iter().map(|count| {
         let choose = Action::MarkFrom {
             key: front_and(Field::Random(*count)),
@@ -754,6 +820,27 @@ fn refuse(condition: &Match, comment: &'static str) -> [Rule; 2] {
     ]
 }
 
+/// Drops arriving packets for the tunnel unless a node sent them. The packets in them can have any source address.
+fn tunnel_rules(shape: &Shape, hook: Hook) -> Vec<Rule> {
+    let Some(port) = shape.tunnel_port.filter(|_| hook == Hook::Prerouting) else {
+        return Vec::new();
+    };
+    let is_stranger = Match::In {
+        key: vec![Field::Source],
+        set: "nodes".to_owned(),
+        is_negated: true,
+    };
+    // Packets of services, and those that leave the pods' range, would go on with this node's address.
+    let mut senders = vec![vec![is_stranger, Match::ToThisMachine], vec![Match::Redirected]];
+    let leaving = shape.pod_cidrs.iter();
+    senders.extend(leaving.map(|pods| vec![from(*pods), to(*pods, true)]));
+    let rules = senders.into_iter().map(|sender| {
+        let matches = [vec![Match::Protocol(Protocol::Udp), Match::Ports(port, port)], sender].concat();
+        Rule::new(matches, Action::Drop).comment("only nodes use the tunnel")
+    });
+    rules.collect()
+}
+
 /// Ends packets for services that were not redirected.
 fn refuse_rules(shape: &Shape) -> Vec<Rule> {
     let done = [Match::KnownConnection, Match::Redirected];
@@ -761,12 +848,21 @@ fn refuse_rules(shape: &Shape) -> Vec<Rule> {
     rules.extend(dns_rules(shape));
     rules.extend(refuse(&front_in("refused"), "no endpoint"));
     rules.push(Rule::new([front_in("dropped")], Action::Drop).comment("no endpoint on this node"));
-    let is_cluster_ip = Match::In {
+    let to_one_of = |set: &str| Match::In {
         key: vec![Field::Destination],
-        set: "cluster-ips".to_owned(),
+        set: set.to_owned(),
         is_negated: false,
     };
-    rules.extend(refuse(&is_cluster_ip, "not a port of this service"));
+    rules.extend(refuse(&to_one_of("cluster-ips"), "not a port of this service"));
+    // Programs of the machine listen at all its addresses. ICMP passes, since IPv6 finds neighbours by it.
+    for (protocol, action) in [
+        (Protocol::Tcp, Action::Reset),
+        (Protocol::Udp, Action::Reject),
+        (Protocol::Sctp, Action::Reject),
+    ] {
+        let rule = Rule::new([Match::Protocol(protocol), to_one_of("announced")], action);
+        rules.push(rule.comment("not a port of this load balancer"));
+    }
     let ranges = shape.closed_cidrs.iter();
     rules.extend(ranges.map(|range| Rule::new([to(*range, false)], Action::Drop).comment("no such service")));
     rules

@@ -242,7 +242,6 @@ pub(crate) enum Match {
     Range {
         /// [`Field::Source`] or [`Field::Destination`].
         field: Field,
-        /// The range.
         range: AddressRange,
         /// The address must be outside the range.
         is_negated: bool,
@@ -267,6 +266,8 @@ pub(crate) enum Match {
     Undelivered(IpAddr),
     /// The packet did not arrive from this machine itself.
     NotFromLoopback,
+    /// The packet comes from a pod's interface, with a source address to which that interface does not lead.
+    ForgedByPod,
     /// All of these bits of the packet's mark are set.
     Marked(u32),
     /// The packet's mark is not 0.
@@ -304,7 +305,7 @@ pub(crate) enum Action {
         /// The map's name.
         map: String,
     },
-    /// Stores the mark as the value of the key.
+    /// Stores the mark as the value of the key. An element that exists keeps its value.
     Remember {
         /// The fields that make up the key.
         key: Vec<Field>,
@@ -312,6 +313,13 @@ pub(crate) enum Action {
         map: String,
         /// The element expires if it is not stored again within this time.
         seconds: u32,
+    },
+    /// Removes an element that [`Action::Remember`] has stored.
+    Forget {
+        /// The fields that make up the key.
+        key: Vec<Field>,
+        /// The map's name.
+        map: String,
     },
     /// Sends the connection to the map's address and port, and ends the base chain. Without such an element the next rule follows.
     Redirect {

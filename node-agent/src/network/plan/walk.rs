@@ -51,7 +51,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// A machine with these addresses on which nobody listens, and whose random numbers are all 0.
+    /// A machine with these addresses on which no process listens, and whose random numbers are all 0.
     pub(crate) fn new(addresses: impl IntoIterator<Item = IpAddr>) -> Self {
         Self {
             addresses: addresses.into_iter().collect(),
@@ -206,7 +206,12 @@ impl Flow<'_> {
             Action::Remember { key, map, .. } => {
                 let key = self.read(key);
                 let value = BytesBuilder::default().number(self.mark).build();
-                self.machine.remembered.insert((map.clone(), key), value);
+                self.machine.remembered.entry((map.clone(), key)).or_insert(value);
+                None
+            }
+            Action::Forget { key, map } => {
+                let key = self.read(key);
+                self.machine.remembered.remove(&(map.clone(), key));
                 None
             }
             Action::Redirect { key, map } => {
@@ -242,7 +247,7 @@ impl Flow<'_> {
             }
             Match::Protocol(protocol) => self.packet.protocol == *protocol,
             Match::Ports(first, last) => (*first..=*last).contains(&self.packet.destination.port()),
-            Match::KnownConnection | Match::MidStream | Match::Undelivered(_) => false,
+            Match::KnownConnection | Match::MidStream | Match::Undelivered(_) | Match::ForgedByPod => false,
             Match::Redirected => self.is_redirected,
             Match::ToThisMachine => self.machine.addresses.contains(&self.packet.destination.ip()),
             Match::Answered => self.machine.listeners.contains(&self.packet.destination),

@@ -186,8 +186,11 @@ fn configure(
     host: &Interface,
 ) -> Result<Attached, AttachError> {
     let has_ipv6 = node.ranges.iter().any(|range| range.first().is_ipv6());
+    permit_loopback(&host.name).map_err(doing("opening loopback addresses to services"))?;
     if has_ipv6 {
         prepare_ipv6(&host.name).map_err(doing("preparing IPv6 on the host"))?;
+    } else {
+        disable_ipv6(&host.name).map_err(doing("disabling IPv6 between the pod and the host"))?;
     }
     kernel
         .enable_interface(host.index)
@@ -478,6 +481,23 @@ fn keep_router_advertisements() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Lets services lead from a pod to loopback addresses of the host, and host ports the other way. The service table keeps the pod
+/// itself away from them.
+fn permit_loopback(interface: &str) -> io::Result<()> {
+    let directory = Path::new("/proc/sys/net/ipv4/conf").join(interface);
+    std::fs::write(directory.join("route_localnet"), "1")
+}
+
+/// Keeps a pod from posing as the host's router (CVE-2020-10749), and from reaching the host at a link-local address.
+fn disable_ipv6(interface: &str) -> io::Result<()> {
+    let directory = Path::new("/proc/sys/net/ipv6/conf").join(interface);
+    match std::fs::write(directory.join("disable_ipv6"), "1") {
+        // The kernel has no IPv6, or the interface's packets are too small for it.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        written => written,
+    }
 }
 
 /// Spares an interface the search for duplicate addresses, which takes a second, and routers' advertisements.

@@ -42,9 +42,6 @@ impl PluginDirectories {
 
     /// Installs the plugin: a link to `program`, which is this program or another that calls
     /// [`plugin_main`](super::plugin_main), and a configuration that names the agent and its file of the node's network.
-    ///
-    /// # Errors
-    /// Any error of the file system.
     pub fn install(&self, program: &Path, agent: &str, node_network: &Path) -> io::Result<()> {
         std::fs::create_dir_all(&self.programs)?;
         std::fs::create_dir_all(&self.configurations)?;

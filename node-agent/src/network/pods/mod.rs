@@ -75,7 +75,7 @@ pub(super) fn add_link_address(own: IpAddr, address: IpAddr) -> io::Result<()> {
         let text = format!("no interface has the node's address {own}");
         io::Error::new(io::ErrorKind::NotFound, text)
     })?;
-    kernel.add_address(index, address)
+    kernel.add_passive_address(index, address)
 }
 
 /// Takes an address from the interface that has it.
@@ -99,9 +99,6 @@ fn agent_id(instance: &str) -> String {
 
 impl PodNetwork {
     /// Installs the network plugin for a runtime that looks for it in these directories. `program` must call [`plugin_main`].
-    ///
-    /// # Errors
-    /// Any error of the file system.
     pub fn install(
         directories: &PluginDirectories,
         program: &std::path::Path,
@@ -230,7 +227,7 @@ impl PodNetwork {
 fn watch_routes() -> Option<RouteWatch> {
     let watch = RouteWatch::open();
     watch
-        .inspect_err(|error| tracing::warn!(%error, "cannot hear of lost routes; they come back within a minute"))
+        .inspect_err(|error| tracing::warn!(%error, "cannot watch for lost routes; they come back within a minute"))
         .ok()
 }
 
@@ -240,7 +237,7 @@ async fn route_changes(watch: &mut Option<RouteWatch>) -> Vec<RouteChange> {
         match open.changed().await {
             Ok(changes) => return changes,
             Err(error) => {
-                tracing::warn!(%error, "cannot hear of lost routes; trying again");
+                tracing::warn!(%error, "cannot watch for lost routes; trying again");
                 *watch = None;
             }
         }

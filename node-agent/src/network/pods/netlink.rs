@@ -8,7 +8,7 @@ use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage,
     NetlinkPayload,
 };
-use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope};
+use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo};
 use netlink_packet_route::link::{
     InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute, LinkExtentMask, LinkFlags, LinkInfo, LinkMessage,
 };
@@ -199,7 +199,7 @@ impl Kernel {
         }
     }
 
-    /// Makes two connected interfaces: `name` here and `peer` in the network namespace `namespace`.
+    /// Makes the two connected interfaces of a pod: `name` here and `peer` in the network namespace `namespace`.
     pub(super) fn add_pair(
         &mut self,
         (name, hardware_address): (&str, [u8; 6]),
@@ -217,6 +217,7 @@ impl Kernel {
             LinkAttribute::IfName(name.to_owned()),
             LinkAttribute::Mtu(mtu),
             LinkAttribute::Address(hardware_address.to_vec()),
+            LinkAttribute::Group(crate::network::POD_INTERFACE_GROUP),
             LinkAttribute::LinkInfo(vec![
                 LinkInfo::Kind(InfoKind::Veth),
                 LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(other))),
@@ -254,8 +255,23 @@ impl Kernel {
 
     /// Gives an interface an address without a network around it. One that it has already is fine.
     pub(super) fn add_address(&mut self, index: u32, address: IpAddr) -> io::Result<()> {
-        let message = RouteNetlinkMessage::NewAddress(single_address(index, address));
-        match self.change(message, NLM_F_CREATE | NLM_F_EXCL) {
+        self.add_single(single_address(index, address))
+    }
+
+    /// Like [`Kernel::add_address`], but the host's own connections do not begin at this address.
+    pub(super) fn add_passive_address(&mut self, index: u32, address: IpAddr) -> io::Result<()> {
+        let mut message = single_address(index, address);
+        // IPv4 takes the first address of an interface anyway. IPv6 avoids one whose preferred lifetime is over.
+        if address.is_ipv6() {
+            let mut lifetimes = CacheInfo::default();
+            lifetimes.ifa_valid = u32::MAX;
+            message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
+        }
+        self.add_single(message)
+    }
+
+    fn add_single(&mut self, message: AddressMessage) -> io::Result<()> {
+        match self.change(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL) {
             Err(error) if !is(&error, Errno::EEXIST) => Err(error),
             _ => Ok(()),
         }
@@ -470,11 +486,7 @@ impl RouteWatch {
             socket.add_membership(group)?;
         }
         socket.set_non_blocking(true)?;
-        #[expect(
-            deprecated,
-            reason = "its successor is unsafe, for types that change their descriptor; this one does not"
-        )]
-        let socket = AsyncFd::new(socket)?;
+        let socket = crate::descriptor::awaitable(socket)?;
         Ok(Self { socket })
     }
 

@@ -40,9 +40,6 @@ impl NodeNetwork {
     }
 
     /// Replaces the file. Pods that are made afterwards follow it.
-    ///
-    /// # Errors
-    /// Any error of the file system.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         replace_file(path, &serde_json::to_vec(self)?, 0o600)
     }

@@ -10,7 +10,7 @@ use std::process::Command;
 use nix::errno::Errno;
 use trireme_proto::v1::{NetworkNode, NetworkSettings};
 
-use super::attachment::is_of_pod;
+use super::attachment::{enable_forwarding, is_of_pod};
 use super::netlink::{Existing, Interface, Kernel, PathKind, Route, Tunnel, is};
 use super::peers::{Entry, Peer, PeerPlan, tunnel_hardware_address};
 use super::service_routes::Links;
@@ -25,7 +25,7 @@ const TUNNEL_ID: u32 = 29_810;
 const TUNNEL_PORT_DEFAULT: u16 = 8472;
 /// MTU of pods on a node that has no way to anywhere.
 const MTU_DEFAULT_BYTES: u32 = 1500;
-/// Addresses that nobody has, one of each family. The way to them is the way to the rest of the world.
+/// Unassigned addresses, one of each family. The route to them is the default route.
 const OUTSIDE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
@@ -146,6 +146,10 @@ impl Routes {
             .find_map(|address| address.parse::<IpAddr>().ok());
         if changes.all {
             self.plans.clear();
+            // A reload of the machine's settings can switch it off.
+            if let Err(error) = enable_forwarding(&own_ranges) {
+                problems.insert(format!("IP forwarding cannot be enabled: {error}; set it by sysctl"));
+            }
             problems.extend(taken_ranges(&changes.settings, &host));
         }
         for (name, node) in changes.others {
@@ -294,6 +298,8 @@ impl Routes {
                 if known.mtu != mtu {
                     kernel.set_mtu(known.index, mtu)?;
                 }
+                // Another program may have switched it off.
+                kernel.enable_interface(known.index)?;
                 return Ok(known.index);
             }
             kernel.remove_interface(known.index)?;
@@ -343,7 +349,7 @@ impl Routes {
         Ok(entries)
     }
 
-    /// Brings the kernel from what it has to what it must have. What fails is tried again with the next change.
+    /// Brings the kernel from what it has to what it must have. A failed step is retried with the next change.
     fn write(&mut self, kernel: &mut Kernel, problems: &mut BTreeSet<String>) {
         let mut wanted: BTreeSet<Entry> = self.refusals.union(&self.services).copied().collect();
         for plan in self

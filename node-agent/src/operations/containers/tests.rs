@@ -59,6 +59,7 @@ fn bench(post_start: Option<LifecycleHandler>, pre_stop: Option<LifecycleHandler
         labels: BTreeMap::new(),
         features: crate::runtime::RuntimeFeatures::default(),
         user_ids: 0..0,
+        unsafe_sysctls: Vec::new(),
     };
     let plugins = crate::plugins::Plugins::open(&layout);
     let runtime = Arc::new(FakeRuntime::with_images(&["shop/web:1"]));
@@ -183,6 +184,19 @@ async fn a_start_is_told_and_its_hook_runs() {
     bench.start().await.unwrap();
     assert_eq!(bench.container().await.1, ContainerState::Running);
     assert_eq!(bench.context.events.reasons(), ["Pulled", "Created", "Started"]);
+}
+
+#[tokio::test]
+async fn labels_that_are_not_applied_are_told() {
+    for (level, is_told) in [("", false), ("s0:c1", true)] {
+        let mut bench = bench(None, None);
+        let spec = bench.order.pod.as_mut().unwrap().spec.as_mut().unwrap();
+        let security = spec.security_context.get_or_insert_default();
+        level.clone_into(&mut security.se_linux_options.get_or_insert_default().level);
+        bench.start().await.unwrap();
+        let told = bench.context.events.reasons();
+        assert_eq!(told.iter().any(|reason| reason == "SecurityProfileNotApplied"), is_told);
+    }
 }
 
 #[tokio::test]
@@ -441,6 +455,7 @@ async fn the_image_tells_whether_a_container_would_run_as_root() {
             "nobody",
             Some("image has non-numeric user (nobody), cannot verify user is non-root"),
         ),
+        ("4294967296", Some("image has an invalid user id (4294967296)")),
         ("1000:0", None),
     ] {
         let bench = bench(None, None);
@@ -487,4 +502,74 @@ async fn an_image_is_pulled_as_the_users_of_the_pull_secrets() {
             .reasons()
             .contains(&"FailedToRetrieveImagePullSecret".to_owned())
     );
+}
+
+#[tokio::test]
+async fn a_group_alone_gets_the_user_of_the_image() {
+    for (user, expected) in [("", (Some(0), "")), ("7:8", (Some(7), "")), ("redis", (None, "redis"))] {
+        let bench = bench(None, None);
+        bench.runtime.set_image_user(user);
+        let mut container = ContainerConfig {
+            image: "shop/web:1".to_owned(),
+            ..ContainerConfig::default()
+        };
+        container.security.run_as_group = Some(5);
+        bench.context.name_user(&mut container).await.unwrap();
+        let security = container.security;
+        assert_eq!((security.run_as_user, &*security.run_as_user_name), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_pull_is_told_ever_more_rarely() {
+    let bench = bench(None, None);
+    bench.runtime.silence_registry_of("shop/slow:");
+    let pulled = bench.operate(pull("shop/slow:1"), Targets::new());
+    let outcome = tokio::time::timeout(limits::PULL_PROGRESS_DELAY * 7, pulled).await;
+    assert!(outcome.is_err());
+    assert_eq!(bench.context.events.reasons(), ["Pulling"; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hook_sleeps_no_longer_than_its_container_runs() {
+    let bench = bench(None, sleep(600));
+    bench.start().await.unwrap();
+    bench.runtime.exit(&bench.container().await.0, 0);
+    // The hook would fail after the grace period.
+    bench.stop(Duration::from_secs(300), false).await;
+    assert!(
+        !bench
+            .context
+            .events
+            .reasons()
+            .iter()
+            .any(|reason| *reason == "FailedPreStopHook")
+    );
+}
+
+#[tokio::test]
+async fn only_the_agents_own_hosts_file_is_written() {
+    let mut bench = bench(None, None);
+    bench.order.identity.uid = "uid-1".to_owned();
+    let own = bench.context.layout.pod("uid-1").unwrap().join(hosts::FILE_NAME);
+    let of_host = bench.context.layout.root().join("hosts");
+    std::fs::write(&of_host, "of the host").unwrap();
+    for path in [&of_host, &own] {
+        let mount = Mount {
+            volume: hosts::FILE_NAME.to_owned(),
+            container_path: hosts::CONTAINER_PATH.to_owned(),
+            host_path: path.clone(),
+            sub_path: PathBuf::new(),
+            read_only: true,
+            recursive_read_only: false,
+            propagation: Propagation::None,
+        };
+        let container = ContainerConfig {
+            mounts: vec![mount],
+            ..ContainerConfig::default()
+        };
+        bench.context.write_hosts_file(&bench.order, &container).unwrap();
+    }
+    assert_eq!(std::fs::read_to_string(of_host).unwrap(), "of the host");
+    assert!(std::fs::read_to_string(own).unwrap().contains("localhost"));
 }

@@ -7,10 +7,12 @@ pub(crate) use pulls::Pulls;
 use super::{OperationContext, Order, OrderFailure, failure, of_runtime};
 use crate::events::PodEvent;
 use crate::image::credentials::Keyring;
+use crate::limits;
 use crate::pod::PullPolicy;
 use crate::pod::spec::{image_volumes, spec_of};
 use crate::runtime::Runtime;
 use crate::volume::image::ImageVolume;
+use std::convert::Infallible;
 use tokio::time::Instant;
 use trireme_proto::api::core::v1::LocalObjectReference;
 
@@ -48,7 +50,7 @@ impl OperationContext {
             let found = self.runtime.image(image).await;
             let found = found.map_err(of_runtime("ImageInspectError"))?;
             let records = &self.pulls.records;
-            let may_use = |id: &str| records.is_open(id, image) || records.admits(id, image, &secrets);
+            let may_use = |id: &str| records.is_open(id, image) || records.allows(id, image, &secrets);
             if found.as_ref().is_some_and(|found| may_use(&found.id)) {
                 let message =
                     format!("Container image {image:?} already present on machine and can be accessed by the pod");
@@ -70,7 +72,10 @@ impl OperationContext {
         let began = Instant::now();
         let message = format!("Pulling image {image:?}");
         self.tell_of_image(order, image, PodEvent::normal("Pulling", message));
-        let pulled = self.pulls.pull(&self.runtime, &self.permits, image, &secrets).await?;
+        let pulled = tokio::select! {
+            pulled = self.pulls.pull(&self.runtime, &self.permits, image, &secrets) => pulled?,
+            never = self.tell_progress(order, image) => match never {},
+        };
         let seconds = began.elapsed().as_secs_f64();
         let bytes = pulled.map_or(0, |pulled| pulled.size_bytes);
         let size = if bytes > 0 {
@@ -81,6 +86,23 @@ impl OperationContext {
         let message = format!("Successfully pulled image {image:?} in {seconds:.3}s{size}");
         self.tell_of_image(order, image, PodEvent::normal("Pulled", message));
         Ok(())
+    }
+
+    /// Creates events about a long pull. They get rarer, because a pod has only a few.
+    async fn tell_progress(&self, order: &Order, image: &str) -> Infallible {
+        let began = Instant::now();
+        loop {
+            tokio::time::sleep(began.elapsed().max(limits::PULL_PROGRESS_DELAY)).await;
+            let layers = self.runtime.downloads().await;
+            let mut message = format!("Still pulling image {image:?} after {}s", began.elapsed().as_secs());
+            if !layers.is_empty() {
+                let (count, bytes) = (layers.len(), layers.iter().sum::<u64>());
+                message.push_str(&format!(
+                    "; unfinished layers on the node: {count}, with {bytes} bytes so far"
+                ));
+            }
+            self.tell_of_image(order, image, PodEvent::normal("Pulling", message));
+        }
     }
 
     /// Mounts the images of the pod's volumes that are not mounted yet.
@@ -113,7 +135,12 @@ impl OperationContext {
             .pod
             .as_ref()
             .map_or(&[][..], |pod| &spec_of(pod).image_pull_secrets);
+        let mut seen = std::collections::BTreeSet::new();
         for LocalObjectReference { name } in secrets {
+            // A pod can name one large secret thousands of times.
+            if !seen.insert(name) {
+                continue;
+            }
             let key = (order.identity.namespace.clone(), name.clone());
             let secret = order.references.secrets.get(&key);
             if secret.is_none_or(|secret| keyring.add(secret).is_err()) {

@@ -115,7 +115,7 @@ impl Records {
             volumes.remove(name);
             if volumes.is_empty() {
                 self.published.remove(uid);
-                // The pod's own directory goes with its last volume. What others have put there keeps it.
+                // The pod's own directory goes with its last volume. It stays if it has other files.
                 for directory in volume.ancestors().skip(1).take(3) {
                     let _ = std::fs::remove_dir(directory);
                 }

@@ -389,7 +389,7 @@ async fn preferred(plugin: &mut Plugin, choice: &Choice) -> Vec<String> {
     }
 }
 
-/// Adds what a plugin wants for a container. What the pod says counts more.
+/// Adds what a plugin wants for a container. The pod's own settings take precedence.
 fn add_settings(config: &mut ContainerConfig, settings: ContainerAllocateResponse, directory: &KubeletDirectory) {
     config.env.splice(0..0, settings.envs);
     config.mounts.extend(settings.mounts.into_iter().map(|mount| Mount {

@@ -10,7 +10,7 @@ use super::containers::{Run, may_run, newest_run, record_observations};
 use super::restart::{AfterEnd, RestartPolicy, after_end};
 use super::spec::{debug_containers, runtime_handler, sandbox_config, spec_of};
 use super::status::{self, Waiting};
-use super::{Goal, Input, Operation, Plan, VolumeObservation, resize, user_namespace};
+use super::{Goal, Input, Observed, Operation, Plan, VolumeObservation, resize, user_namespace};
 use crate::journal::{Finish, PodJournal, Termination};
 use crate::limits;
 use crate::plugins::csi::volume::{awaited_attachment, of_pod};
@@ -59,6 +59,14 @@ pub(crate) fn grace_seconds(pod: Option<&Pod>) -> i64 {
         .or(of_spec)
         .unwrap_or(limits::TERMINATION_GRACE_DEFAULT_SECONDS)
         .clamp(0, limits::TERMINATION_GRACE_MAX_SECONDS)
+}
+
+/// Returns the time between SIGTERM and SIGKILL for a pod that wants `seconds`. A node that ends the pod allows less, also if the
+/// pod is ending already.
+pub(crate) fn allowed_grace(observed: &Observed, seconds: i64) -> Duration {
+    let ends = observed.ended_by_node.iter().chain(&observed.journal.ended_by_node);
+    let seconds = ends.filter_map(|ended| ended.grace_seconds).fold(seconds, i64::min);
+    Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
 }
 
 struct Machine<'a> {
@@ -120,7 +128,7 @@ impl<'a> Machine<'a> {
     /// Stops all containers of a pod. Returns `None` when this is done. The grace period starts with the first call.
     fn terminate(&mut self, grace_seconds: i64) -> Option<Operation> {
         self.live_containers().next()?;
-        let grace = Duration::from_secs(u64::try_from(grace_seconds).unwrap_or(0));
+        let grace = allowed_grace(self.input.observed, grace_seconds);
         let now = self.input.now.tick;
         let fresh = Termination {
             requested_at: now,
@@ -277,9 +285,7 @@ impl<'a> Machine<'a> {
 
     /// Stops the running containers of a finished pod. Keeps ended containers for their logs, unless disk space is short.
     fn wind_down(&mut self, pod: &Pod) -> Option<Operation> {
-        let ended = self.journal.ended_by_node.as_ref();
-        let bound = ended.and_then(|ended| ended.grace_seconds).unwrap_or(i64::MAX);
-        if let Some(stop) = self.terminate(grace_seconds(Some(pod)).min(bound)) {
+        if let Some(stop) = self.terminate(grace_seconds(Some(pod))) {
             return Some(stop);
         }
         if self.input.observed.reclaims_space {
@@ -338,6 +344,9 @@ impl<'a> Machine<'a> {
         // Containers without their sandbox are useless. Stop them before the sandbox is replaced.
         let grace = Duration::from_secs(u64::try_from(grace_seconds(Some(pod))).unwrap_or(0));
         if let Some(stop) = self.stop_all(grace) {
+            for info in self.input.observed.containers.iter().filter(|info| may_run(info)) {
+                self.note_interruption(info);
+            }
             return Some(stop);
         }
         if self.finish_if_done(pod) {
@@ -455,6 +464,23 @@ impl<'a> Machine<'a> {
         self.wind_down(pod)
     }
 
+    fn note_interruption(&mut self, info: &ContainerInfo) {
+        if let Some(entry) = self.journal.containers.get_mut(&info.name) {
+            entry.interrupted = Some(info.attempt);
+        }
+    }
+
+    /// Decides what follows a run. An interrupted one has failed, also if its program ends well on SIGTERM.
+    fn after_run(&self, container: &Container, policy: RestartPolicy, (attempt, exit_code): (u32, i32)) -> AfterEnd {
+        let entry = self.journal.containers.get(&container.name);
+        let is_interrupted = entry.is_some_and(|entry| entry.interrupted == Some(attempt));
+        let policy = container.restart_policy.as_deref().map_or(policy, RestartPolicy::parse);
+        if is_interrupted && policy != RestartPolicy::Never {
+            return AfterEnd::Restart;
+        }
+        after_end(container, policy, exit_code)
+    }
+
     /// Finishes the pod if none of its containers will run again. Returns true in that case.
     fn finish_if_done(&mut self, pod: &Pod) -> bool {
         let spec = spec_of(pod);
@@ -468,7 +494,8 @@ impl<'a> Machine<'a> {
                 .map_or(0, |entry| entry.floor);
             match newest_run(&self.journal, &self.input.observed.containers, &container.name) {
                 Run::Ended(end)
-                    if end.attempt >= floor && after_end(container, policy, end.exit_code) == AfterEnd::Rest =>
+                    if end.attempt >= floor
+                        && self.after_run(container, policy, (end.attempt, end.exit_code)) == AfterEnd::Rest =>
                 {
                     succeeded &= end.exit_code == 0;
                 }

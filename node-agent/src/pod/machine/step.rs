@@ -2,7 +2,7 @@
 
 use super::{Machine, grace_seconds, is_sidecar};
 use crate::pod::containers::{Run, exit_code_of_init, newest_run, next_attempt};
-use crate::pod::restart::{AfterEnd, RestartPolicy, after_end, next_start, restart_delay};
+use crate::pod::restart::{AfterEnd, RestartPolicy, next_start, restart_delay};
 use crate::pod::spec::{container_config, image_volumes, pull_policy, sandbox_config, spec_of};
 use crate::pod::status::Waiting;
 use crate::pod::{ImageObservation, Operation, PullPolicy, Scope, VolumeObservation, resize};
@@ -98,7 +98,7 @@ impl Machine<'_> {
                 let mut init = spec_of(pod).init_containers.iter();
                 let is_init = !is_sidecar(container) && init.any(|init| init.name == container.name);
                 let exit_code = if is_init { exit_code_of_init(end) } else { end.exit_code };
-                match after_end(container, policy, exit_code) {
+                match self.after_run(container, policy, (end.attempt, exit_code)) {
                     AfterEnd::Rest => Step::Done { exit_code },
                     AfterEnd::Restart if self.is_backing_off(container) => Step::Wait,
                     AfterEnd::Restart => self.start_step(pod, sandbox, container),
@@ -133,6 +133,7 @@ impl Machine<'_> {
             // Start it again whatever the restart policy says, because the container did not end on its own.
             entry.floor = info.attempt.saturating_add(1);
         }
+        self.note_interruption(info);
         let of_probe = failed_probe.and_then(|probe| probe.termination_grace_period_seconds);
         let seconds = of_probe.unwrap_or_else(|| grace_seconds(Some(pod)));
         let grace = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));

@@ -24,7 +24,7 @@ const ANNOTATION_ATTEMPT: &str = "io.kubernetes.container.restartCount";
 /// Distance between the numbers that one run can have in the runtime's names.
 const RENAME_STEP: u32 = 1 << 20;
 /// Kernel files hidden from unprivileged containers, because they expose information about the host.
-const MASKED_PATHS: [&str; 11] = [
+const MASKED_PATHS: [&str; 12] = [
     "/proc/acpi",
     "/proc/asound",
     "/proc/interrupts",
@@ -35,6 +35,8 @@ const MASKED_PATHS: [&str; 11] = [
     "/proc/scsi",
     "/proc/timer_list",
     "/proc/timer_stats",
+    // Counters of the processor's energy use let a container infer the keys of other programs.
+    "/sys/devices/virtual/powercap",
     "/sys/firmware",
 ];
 /// Kernel files that are read-only for unprivileged containers, because they change the host.
@@ -174,7 +176,7 @@ pub(super) fn sandbox_config(config: &SandboxConfig, node: &str) -> cri::PodSand
         }),
         port_mappings: config.ports.iter().map(port_mapping).collect(),
         labels: labels(&config.pod, node),
-        annotations: BTreeMap::new(),
+        annotations: config.annotations.clone(),
         linux: Some(cri::LinuxPodSandboxConfig {
             cgroup_parent: cgroup_parent(config, node),
             security_context: Some(security),
@@ -323,6 +325,7 @@ fn security(namespaces: cri::NamespaceOption, security: &Security) -> cri::Linux
         privileged: security.privileged,
         namespace_options: Some(namespaces),
         run_as_user: security.run_as_user.map(number),
+        run_as_username: security.run_as_user_name.clone(),
         run_as_group: security.run_as_group.map(number),
         readonly_rootfs: security.read_only_root,
         supplemental_groups: security.supplemental_groups.clone(),

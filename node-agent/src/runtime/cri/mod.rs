@@ -14,8 +14,10 @@ use super::{
     StreamRun, StreamTo, leftovers,
 };
 use crate::cgroups::GroupDriver;
+use crate::convert::quantity_value;
 use crate::image::RegistryCredentials;
 use crate::limits;
+use crate::pod::resources::MILLI_PER_UNIT;
 use async_trait::async_trait;
 use commands::Commands;
 use futures::future::try_join_all;
@@ -28,6 +30,7 @@ use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
+use trireme_proto::api::meta::v1::Quantity;
 use trireme_proto::cri::v1 as cri;
 use trireme_proto::cri::v1::image_service_client::ImageServiceClient;
 use trireme_proto::cri::v1::runtime_service_client::RuntimeServiceClient;
@@ -256,8 +259,12 @@ impl CriRuntime {
         Ok(messages::main_process(&answer.info))
     }
 
-    /// Runs containerd's tool `ctr`: the CRI has no calls for archives and for the files of images.
+    /// Runs containerd's tool `ctr`: the CRI has no calls for archives, for the files of images, and for the progress of pulls.
     async fn containerd_tool(&self, operation: &'static str, arguments: &[&OsStr]) -> Result<(), RuntimeError> {
+        self.tool_output(operation, arguments).await.map(drop)
+    }
+
+    async fn tool_output(&self, operation: &'static str, arguments: &[&OsStr]) -> Result<Vec<u8>, RuntimeError> {
         let failed = |message: String| RuntimeError::Failed { operation, message };
         let output = tokio::process::Command::new("ctr")
             .arg("--address")
@@ -268,12 +275,22 @@ impl CriRuntime {
             .kill_on_drop(true)
             .output();
         match tokio::time::timeout(limits::IMAGE_ARCHIVE_TIMEOUT, output).await {
-            Ok(Ok(output)) if output.status.success() => Ok(()),
+            Ok(Ok(output)) if output.status.success() => Ok(output.stdout),
             Ok(Ok(output)) => Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
             Ok(Err(error)) => Err(failed(format!("cannot run containerd's tool ctr: {error}"))),
             Err(_) => Err(failed("ctr did not finish in time".to_owned())),
         }
     }
+}
+
+/// Reads the sizes in the table of `ctr content active`. Its lines are like `layer-sha256:1f 12.5MB 4 seconds`.
+fn downloaded_bytes(table: &str) -> Vec<u64> {
+    let bytes = |line: &str| {
+        let size = line.strip_prefix("layer-")?.split_whitespace().nth(1)?;
+        let string = size.strip_suffix('B')?.to_owned();
+        u64::try_from(quantity_value(&Quantity { string })? / MILLI_PER_UNIT).ok()
+    };
+    table.lines().filter_map(bytes).collect()
 }
 
 fn image_info(image: cri::Image) -> ImageInfo {
@@ -504,6 +521,12 @@ impl Runtime for CriRuntime {
         })
     }
 
+    async fn downloads(&self) -> Vec<u64> {
+        let arguments = ["content", "active"].map(OsStr::new);
+        let listed = self.tool_output("listing downloads", &arguments).await;
+        downloaded_bytes(&String::from_utf8_lossy(&listed.unwrap_or_default()))
+    }
+
     async fn import_image(&self, archive: &Path) -> Result<Vec<String>, RuntimeError> {
         let (path, parsed) = (archive.to_owned(), archive.to_owned());
         let names = tokio::task::spawn_blocking(move || {
@@ -684,4 +707,15 @@ fn make_directory(path: &Path) -> Result<(), RuntimeError> {
         operation: "creating a log directory",
         source,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn downloads_are_read() {
+        let table = "REF\tSIZE\tAGE\nlayer-sha256:1\t12.5MB\t4 seconds\nlayer-sha256:2\t0B\t1 second\n";
+        assert_eq!(downloaded_bytes(table), [12_500_000, 0]);
+    }
 }
