@@ -3,6 +3,7 @@
 use clap::{Parser, Subcommand};
 
 use crate::command;
+use crate::config_file::flags::FileFlags;
 use crate::exit::EXIT_CODES;
 use crate::logging::LogArgs;
 use crate::session::ConnectArgs;
@@ -26,6 +27,9 @@ pub(crate) struct Cli {
     pub(crate) logging: LogArgs,
     #[command(subcommand)]
     pub(crate) command: Command,
+    /// Flags that a server or agent has from its configuration file.
+    #[arg(skip)]
+    pub(crate) from_file: FileFlags,
 }
 
 fn exit_codes() -> String {
@@ -75,6 +79,10 @@ pub(crate) enum Command {
     Replace(command::replace::ReplaceArgs),
     /// Delete objects
     Delete(command::delete::DeleteArgs),
+    /// Show the recent changes of an object
+    History(command::history::HistoryArgs),
+    /// Revert the last change of an object, or its deletion
+    Undo(command::undo::UndoArgs),
     /// Change an object in an editor
     Edit(command::edit::EditArgs),
     /// Change fields of objects
@@ -105,6 +113,8 @@ pub(crate) enum Command {
     Why(command::why::WhyArgs),
     /// Show an object with everything that belongs to it
     Tree(command::tree::TreeArgs),
+    /// Open the cluster's web page in a browser
+    Ui(command::ui::UiArgs),
     /// Show who may do something
     WhoCan(command::auth::WhoCanArgs),
     /// Stop scheduling new pods onto a node
@@ -133,12 +143,14 @@ pub(crate) enum Command {
     ClusterInfo(command::cluster_info::ClusterInfoArgs),
     /// Choose the context and the namespace for the next commands
     Use(command::config::UseArgs),
-    /// Show and change the kubeconfig file
+    /// Show and change the kubeconfig file; check that of a server or agent
     Config(command::config::ConfigArgs),
     /// Build container images, and manage those of the nodes
     Image(command::image::ImageArgs),
     /// Show and change the cluster's servers
     Cluster(command::cluster::ClusterArgs),
+    /// Inject faults into the cluster, and report lost writes and times
+    Gameday(command::gameday::GamedayArgs),
     /// Create credentials for people, and explain permissions
     Auth(command::auth::AuthArgs),
     /// Show who did what
@@ -155,6 +167,8 @@ pub(crate) enum Command {
     Version(command::version::VersionArgs),
     /// Print a completion script for a shell
     Completion(command::completion::CompletionArgs),
+    /// Explain the id of an error
+    Errors(command::errors::ErrorsArgs),
     /// Show the options that every command has
     Options(command::options::OptionsArgs),
     /// List the plugins on the path

@@ -1,6 +1,10 @@
 //! Exit codes, and the error type that carries one with its remedy.
 
+use serde_json::{Value, json};
 use trireme_client::{ApiError, ClientError, ConfigError, JoinError, KubeconfigError};
+use trireme_control_plane::settings::SETTINGS_DIFFER;
+
+use crate::error_id::ErrorId;
 
 /// Exit codes. Scripts rely on them: a number never changes its meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,10 +74,14 @@ pub(crate) enum Lead {
     Sentence,
 }
 
-/// A failure with its exit code and remedy.
+/// Remedy of a failure that has none of its own, up to its id.
+const SEE_ERRORS: &str = "see `trireme errors ";
+
+/// A failure with its id, exit code and remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct Failure {
+    pub(crate) id: ErrorId,
     pub(crate) exit: Exit,
     pub(crate) lead: Lead,
     /// Message, in most cases in one line.
@@ -83,9 +91,10 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Creates a failure without a remedy.
+    /// Creates a failure without a remedy, with the general id of its exit code.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self {
+            id: ErrorId::of(exit),
             exit,
             lead: Lead::Error,
             message: message.into(),
@@ -108,6 +117,49 @@ impl Failure {
             Lead::Server(reason) => format!("Error from server ({reason}): {}", self.message),
             Lead::Sentence => self.message.clone(),
         }
+    }
+
+    /// Returns the line after the message: the remedy and the id.
+    pub(crate) fn help_line(&self) -> String {
+        let id = self.id.entry().name;
+        match self.help.trim_end() {
+            "" => format!("help: {SEE_ERRORS}{id}`"),
+            help => format!("help: {help} [{id}]"),
+        }
+    }
+
+    /// Takes over the id and the remedy from a [`help_line`](Self::help_line) of another process, and adds `more` to the remedy.
+    #[must_use]
+    pub(crate) fn helped_as(self, line: Option<&str>, more: &str) -> Self {
+        let text = line.and_then(|line| line.strip_prefix("help: ")).unwrap_or_default();
+        let (remedy, id) = match text.strip_prefix(SEE_ERRORS) {
+            Some(rest) => ("", rest.trim_end_matches('`')),
+            None => {
+                let parts = text.strip_suffix(']').and_then(|text| text.rsplit_once(" ["));
+                parts.unwrap_or((text, ""))
+            }
+        };
+        let separator = if remedy.is_empty() { "" } else { "; " };
+        let id = ErrorId::named(id).unwrap_or(self.id);
+        self.id(id).help(format!("{remedy}{separator}{more}"))
+    }
+
+    /// Returns the failure for programs.
+    pub(crate) fn to_json(&self) -> Value {
+        let entry = self.id.entry();
+        let help = if self.help.is_empty() { entry.remedy } else { &self.help };
+        let mut value = json!({"id": entry.name, "message": self.message, "help": help});
+        if let Lead::Server(reason) = &self.lead {
+            value["reason"] = reason.as_str().into();
+        }
+        value
+    }
+
+    /// Sets a more exact id, and the exit code that belongs to it.
+    #[must_use]
+    pub(crate) fn id(self, id: ErrorId) -> Self {
+        let exit = id.entry().exit;
+        Self { id, exit, ..self }
     }
 
     /// Adds the remedy.
@@ -195,10 +247,12 @@ fn of_client(error: &ClientError) -> Failure {
         ClientError::Unavailable { .. } => Failure::new(Exit::Unavailable, error.to_string())
             .help("nothing was changed; see `trireme cluster status`, and try again"),
         ClientError::NoQuorum(_) => Failure::new(Exit::Unavailable, error.to_string())
+            .id(ErrorId::NoQuorum)
             .help("nothing was changed; start the servers that are down, see `trireme cluster status`"),
         ClientError::UnknownOutcome { .. } => Failure::new(Exit::UnknownOutcome, error.to_string())
             .help("the change may have been made: check with `trireme get` before you repeat it"),
         ClientError::Decode(_) => Failure::new(Exit::Other, error.to_string())
+            .id(ErrorId::VersionMismatch)
             .help("the server and this program may be of different versions; see `trireme version`"),
     }
 }
@@ -208,7 +262,9 @@ fn of_connect(error: &trireme_client::ConnectError) -> Failure {
         let help =
             "the server does not accept this certificate, or belongs to another cluster; check KUBECONFIG and --server";
         let message = format!("Unable to connect to the server: {}", error.attempts.join("; "));
-        return Failure::sentence(Exit::Forbidden, message).help(help);
+        return Failure::sentence(Exit::Forbidden, message)
+            .id(ErrorId::Untrusted)
+            .help(help);
     }
     let refused: Option<Vec<&str>> = error
         .attempts
@@ -227,52 +283,45 @@ fn of_connect(error: &trireme_client::ConnectError) -> Failure {
     };
     let help =
         "start the servers, or name others with --server or in KUBECONFIG; `trireme up` continues a local cluster";
-    Failure::sentence(Exit::Unavailable, message).help(help)
+    Failure::sentence(Exit::Unavailable, message)
+        .id(ErrorId::Unreachable)
+        .help(help)
 }
 
 fn of_api(error: &ApiError) -> Failure {
-    let (exit, help) = match error.reason.as_str() {
-        "NotFound" => (Exit::NotFound, ""),
-        "AlreadyExists" => (Exit::Conflict, "change it with `trireme apply`, or delete it first"),
+    let id = match error.reason.as_str() {
         // Other conflicts, such as an invalid change of the servers, name their own remedy.
-        "Conflict" if !error.message.starts_with("Operation cannot be fulfilled") => (Exit::Conflict, ""),
-        "Conflict" => (
-            Exit::Conflict,
-            "read the object again and repeat the change on its latest version",
-        ),
-        "BadRequest" if error.message.contains("strict decoding error") => (
-            Exit::Invalid,
-            "correct the field, see `trireme explain`, or pass --validate=warn to ignore it",
-        ),
-        "Invalid" | "BadRequest" => (
-            Exit::Invalid,
-            "correct the named field; `trireme explain` documents the fields",
-        ),
-        "RequestEntityTooLarge" => (Exit::Invalid, "make the object smaller, or split it"),
-        "Unauthorized" => (
-            Exit::Forbidden,
-            "use valid credentials: check KUBECONFIG, or create a new join token",
-        ),
-        "Forbidden" => (
-            Exit::Forbidden,
-            "use credentials of a role that may do this; `trireme auth can-i --list` shows what you may do",
-        ),
-        "Expired" | "Gone" => (Exit::Conflict, "start over without the old resource version"),
-        "MethodNotAllowed" => (Exit::Usage, "see `trireme api-resources` for what this kind supports"),
-        "Timeout" | "ServerTimeout" => (Exit::UnknownOutcome, "check with `trireme get` before you repeat it"),
-        "TooManyRequests" | "ServiceUnavailable" => (Exit::Unavailable, "try again shortly"),
-        _ => (Exit::Other, ""),
+        "Conflict" if error.message.starts_with("Operation cannot be fulfilled") => ErrorId::ObjectChanged,
+        "BadRequest" if error.message.contains("strict decoding error") => ErrorId::UnknownField,
+        reason => ErrorId::of_reason(reason).unwrap_or(ErrorId::Failed),
     };
+    let help = match id {
+        ErrorId::AlreadyExists => "change it with `trireme apply`, or delete it first",
+        ErrorId::ObjectChanged => "read the object again and repeat the change on its latest version",
+        ErrorId::UnknownField => "correct the field, see `trireme explain`, or pass --validate=warn to ignore it",
+        ErrorId::Invalid => "correct the named field; `trireme explain` documents the fields",
+        ErrorId::TooLarge => "make the object smaller, or split it",
+        ErrorId::Unauthenticated => "use valid credentials: check KUBECONFIG, or create a new join token",
+        ErrorId::Forbidden => {
+            "use credentials of a role that may do this; `trireme auth can-i --list` shows what you may do"
+        }
+        ErrorId::RevisionExpired => "start over without the old resource version",
+        ErrorId::VerbNotSupported => "see `trireme api-resources` for what this kind supports",
+        ErrorId::UnknownOutcome => "check with `trireme get` before you repeat it",
+        ErrorId::Overloaded | ErrorId::Unavailable => "try again shortly",
+        _ => "",
+    };
+    let exit = id.entry().exit;
     if let Some(sentence) = invalid_object(error) {
         return Failure::sentence(exit, sentence).help(help);
     }
     if error.reason == "Unauthorized" {
         let message = format!("You must be logged in to the server ({})", error.message);
-        return Failure::new(exit, message).help(help);
+        return Failure::new(exit, message).id(id).help(help);
     }
     Failure {
         lead: Lead::Server(error.reason.clone()),
-        ..Failure::new(exit, error.message.trim_end()).help(help)
+        ..Failure::new(exit, error.message.trim_end()).id(id).help(help)
     }
 }
 
@@ -304,6 +353,7 @@ fn of_join(error: &JoinError) -> Failure {
         JoinError::WrongCluster { .. } => Failure::new(Exit::WrongCluster, error.to_string())
             .help("use the address of a server of the cluster that made the token, or a token of this cluster"),
         JoinError::WrongRole { wanted, .. } => Failure::new(Exit::Forbidden, error.to_string())
+            .id(ErrorId::JoinRefused)
             .help(format!("make one with `trireme token create --role {wanted}`")),
         JoinError::Config(error) => Failure::new(Exit::Usage, error.to_string()),
         JoinError::Request(_) => Failure::new(Exit::Other, error.to_string()),
@@ -311,7 +361,9 @@ fn of_join(error: &JoinError) -> Failure {
             let failure = of_api(error);
             // The server's message names the problem (token or name) and the remedy.
             if failure.exit == Exit::Forbidden {
-                Failure::new(failure.exit, error.message.as_str())
+                Failure::new(failure.exit, error.message.as_str()).id(ErrorId::JoinRefused)
+            } else if error.message.starts_with(SETTINGS_DIFFER) {
+                Failure::new(failure.exit, error.message.as_str()).id(ErrorId::SettingsDiffer)
             } else {
                 failure
             }
@@ -325,13 +377,16 @@ fn of_kubeconfig(error: &KubeconfigError) -> Failure {
     if let Some(source) = std::error::Error::source(error) {
         message = format!("{message}: {}", without_number(&source.to_string()));
     }
-    let exit = match error {
-        KubeconfigError::Read { .. } | KubeconfigError::Write { .. } | KubeconfigError::Plugin { .. } => Exit::Local,
+    let id = match error {
+        KubeconfigError::Read { .. } => ErrorId::NoKubeconfig,
+        KubeconfigError::Write { .. } | KubeconfigError::Plugin { .. } => ErrorId::Local,
         KubeconfigError::TooLarge { .. } | KubeconfigError::Syntax { .. } | KubeconfigError::Missing(_) => {
-            Exit::Invalid
+            ErrorId::KubeconfigInvalid
         }
     };
-    Failure::new(exit, message).help("set KUBECONFIG, or pass --kubeconfig FILE")
+    Failure::new(Exit::Local, message)
+        .id(id)
+        .help("set KUBECONFIG, or pass --kubeconfig FILE")
 }
 
 #[cfg(test)]
@@ -408,7 +463,29 @@ mod tests {
         ] {
             let error = ClientError::Api(Box::new(ApiError::from_status(&status)));
             let failure = Failure::of(&JoinError::from(error).into());
-            assert_eq!(failure, Failure::new(Exit::Forbidden, message), "{status:?}");
+            assert_eq!(
+                failure,
+                Failure::new(Exit::Forbidden, message).id(ErrorId::JoinRefused),
+                "{status:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_id_is_in_the_help_and_survives_another_process() {
+        let bare = Failure::new(Exit::Local, "port 1 is in use").id(ErrorId::PortInUse);
+        for (failure, line, help) in [
+            (bare.clone(), "help: see `trireme errors PORT_IN_USE`", "see the log"),
+            (
+                bare.help("stop it"),
+                "help: stop it [PORT_IN_USE]",
+                "stop it; see the log",
+            ),
+        ] {
+            assert_eq!(failure.help_line(), line);
+            assert_eq!(failure.to_json()["id"], "PORT_IN_USE");
+            let outer = Failure::new(Exit::Other, "port 1 is in use").helped_as(Some(line), "see the log");
+            assert_eq!(outer, failure.help(help));
         }
     }
 

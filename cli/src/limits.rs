@@ -40,6 +40,12 @@ pub(crate) const SERVICE_LOG_LINES: usize = 50;
 /// Timeout for each part of a support bundle.
 pub(crate) const SUPPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Maximum number of lines from one place in the code that a server keeps in memory in [`RECENT_LOG_REPEATS_PERIOD`].
+pub(crate) const RECENT_LOG_REPEATS_MAX: u32 = 20;
+
+/// Period in which repeated lines of the log are counted.
+pub(crate) const RECENT_LOG_REPEATS_PERIOD: Duration = Duration::from_secs(60);
+
 /// Largest page of metrics in a support bundle, in bytes.
 pub(crate) const SUPPORT_PAGE_MAX_BYTES: usize = 64 << 20;
 
@@ -76,8 +82,9 @@ pub(crate) const PLANNED_NODES_SHOWN: usize = 20;
 /// Maximum length of a value in the differences that `plan` shows, in characters.
 pub(crate) const SHOWN_VALUE_CHARS: usize = 60;
 
-/// Number of attempts to change an object that other clients change at the same time.
-pub(crate) const CONFLICT_RETRIES: usize = 5;
+/// Number of attempts to change an object that other clients change at the same time. During a rollout, the controller
+/// writes the status of a Deployment several times for each pod.
+pub(crate) const CONFLICT_RETRIES: usize = 30;
 
 /// Time for which a request is retried. Longer than an election.
 pub(crate) const RETRY_FOR: Duration = Duration::from_secs(8);
@@ -155,8 +162,77 @@ pub(crate) const ROLLOUT_STALL: Duration = Duration::from_secs(3);
 /// Time that completion has to read names from the cluster.
 pub(crate) const COMPLETION_TIMEOUT: Duration = Duration::from_millis(900);
 
-/// Shortest history that a server accepts. Paged lists need it.
-pub(crate) const HISTORY_AGE_MIN: Duration = Duration::from_secs(10);
+/// Maximum number of pages that are read of an object's history. Most versions of some objects change only their status.
+pub(crate) const HISTORY_PAGES_MAX: usize = 50;
+
+/// Maximum number of namespaces and definitions whose content one `delete` shows.
+pub(crate) const PREVIEWS_MAX: usize = 10;
+
+/// Maximum number of names of one kind in such a preview. Further ones are counted.
+pub(crate) const PREVIEW_NAMES_MAX: usize = 3;
+
+/// Maximum number of requests that a preview or `top volumes` sends at the same time.
+pub(crate) const SURVEY_REQUESTS_MAX: usize = 8;
+
+/// Period in which an agent with `--watch-config` reads its configuration file. A change counts when it has lasted that long.
+pub(crate) const CONFIG_WATCH_PERIOD: Duration = Duration::from_secs(2);
+
+/// Shortest fault of `gameday`. The cluster needs some seconds to notice one.
+pub(crate) const GAMEDAY_FAULT_MIN: Duration = Duration::from_secs(5);
+
+/// Time that a cluster has to recover from a fault of `gameday`.
+pub(crate) const GAMEDAY_RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Timeout for one request of `gameday`.
+pub(crate) const GAMEDAY_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Pause between two test writes to one server.
+pub(crate) const GAMEDAY_WRITE_PAUSE: Duration = Duration::from_millis(100);
+
+/// Period in which `gameday` reads the state of the cluster.
+pub(crate) const GAMEDAY_POLL: Duration = Duration::from_millis(200);
+
+/// Largest number of spans in one request to a collector.
+pub(crate) const OTLP_BATCH_SPANS: usize = 512;
+
+/// Pause between two requests to a collector, unless spans wait.
+pub(crate) const OTLP_PERIOD: Duration = Duration::from_secs(1);
+
+/// Timeout for one request to a collector.
+pub(crate) const OTLP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of lines shown from the log of a process that has exited.
 pub(crate) const LOG_TAIL_LINES: usize = 8;
+
+/// Maximum number of an agent's worker threads. Each keeps a stack and memory of the allocator, and an agent has little to compute.
+pub(crate) const AGENT_THREADS_MAX: usize = 4;
+
+/// Time within which a server or agent must make room for another program.
+pub(crate) const PROGRAM_LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Time between two signs of life for systemd while a new program is on trial.
+pub(crate) const TRIAL_LIFE_PERIOD: Duration = Duration::from_secs(2);
+
+/// Greatest age of the last verified backup at the beginning of an upgrade, in seconds.
+pub(crate) const UPGRADE_BACKUP_AGE_MAX_SECONDS: i64 = 24 * 3_600;
+
+/// Interval at which `cluster upgrade` asks for the present step.
+pub(crate) const UPGRADE_POLL: Duration = Duration::from_millis(200);
+
+/// Time between two lines about the transfer of a program.
+pub(crate) const UPGRADE_PROGRESS_PERIOD: Duration = Duration::from_secs(3);
+
+/// Time without a response after which `cluster upgrade` gives up, in addition to the time for becoming ready.
+pub(crate) const UPGRADE_SILENCE_MAX: Duration = Duration::from_secs(120);
+
+/// Maximum number of idle connections that `proxy` and `ui` keep.
+pub(crate) const RELAY_IDLE_MAX: usize = 32;
+
+/// Interval at which `ui` checks that its server is ready, and the time that the server has to respond.
+pub(crate) const RELAY_PROBE_PERIOD: Duration = Duration::from_secs(3);
+
+/// Length of the codes and session secrets of `ui`, in random bytes.
+pub(crate) const UI_SECRET_BYTES: usize = 32;
+
+/// Pause of `ui` after it could not accept a connection.
+pub(crate) const UI_ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -8,28 +8,36 @@ mod args;
 mod command;
 mod complete;
 mod config_file;
+mod config_watch;
 mod container_start;
 mod definitions;
 mod duration;
+mod error_id;
 mod exit;
 mod follow;
 mod habits;
+mod history;
+mod holder;
 mod http;
 mod input;
 mod install;
 mod kinds_cache;
 mod kustomize;
+mod launch;
 mod limits;
 mod local;
 mod logging;
 mod notify;
 mod object;
 mod open_files;
+mod otlp;
 mod outcomes;
 mod output;
 mod plugins;
 mod pod_stream;
 mod pods;
+mod relay;
+mod reload;
 mod resolve;
 mod resources;
 mod rollout;
@@ -59,6 +67,17 @@ fn main() -> ExitCode {
     if let Some(exit) = trireme_node_agent::plugin_main() {
         return exit;
     }
+    let verb = std::env::args_os().nth(1).unwrap_or_default();
+    if verb == "server" || verb == "agent" {
+        reload::defer();
+    }
+    #[cfg(feature = "faults")]
+    launch::pretend_release();
+    // Servers and agents of other releases ask this before an upgrade.
+    if verb == "__release" {
+        println!("{}", trireme_proto::release::own().to_line());
+        return ExitCode::SUCCESS;
+    }
     let (cli, path) = parse(std::env::args_os().collect());
     let verbose = cli.logging.init(&cli.command);
     let refuses_warnings = cli.logging.warnings_as_errors;
@@ -77,14 +96,7 @@ fn main() -> ExitCode {
                 eprintln!("{error:?}");
             }
             let (failures, exit) = outcomes::report(&error);
-            for (position, failure) in failures.iter().enumerate() {
-                eprintln!("{}", failure.line());
-                let next = failures.get(position + 1);
-                // Print the same remedy only once, after the last failure that it is for.
-                if !failure.help.is_empty() && next.is_none_or(|next| next.help != failure.help) {
-                    eprintln!("help: {}", failure.help);
-                }
-            }
+            usage::tell(&failures);
             ExitCode::from(usage::exit_code(&path, exit))
         }
     }
@@ -103,12 +115,12 @@ fn parse(words: Vec<OsString>) -> (args::Cli, Vec<String>) {
         && let Some(path) = std::env::var_os("PATH")
         && let Some(plugin) = plugins::find(words.get(1..).unwrap_or_default(), &path)
     {
-        eprintln!("error: cannot run the plugin: {}", plugin.exec());
-        std::process::exit(exit::Exit::Local as i32);
+        let message = format!("cannot run the plugin: {}", plugin.exec());
+        give_up(&exit::Failure::new(exit::Exit::Local, message));
     }
     let typed = words.clone();
     let words = habits::adapt(words, &root).unwrap_or_else(|refusal| {
-        eprintln!("{}\nhelp: {}", refusal.line(), refusal.help);
+        usage::tell(&[refusal]);
         std::process::exit(exit::Exit::Other as i32);
     });
     let line = config_file::flags::complete(words, &typed).unwrap_or_else(|failure| give_up(&failure));
@@ -119,14 +131,13 @@ fn parse(words: Vec<OsString>) -> (args::Cli, Vec<String>) {
     });
     let path = usage::path_of(&matches);
     let cli = args::Cli::from_arg_matches_mut(&mut matches);
-    (cli.unwrap_or_else(|error| error.format(&mut root).exit()), path)
+    let mut cli = cli.unwrap_or_else(|error| error.format(&mut root).exit());
+    cli.from_file = line.file_flags();
+    (cli, path)
 }
 
-/// Ends this program because of a mistake in the configuration file.
+/// Ends this program before its command has started.
 fn give_up(failure: &exit::Failure) -> ! {
-    eprintln!("{}", failure.line());
-    if !failure.help.is_empty() {
-        eprintln!("help: {}", failure.help);
-    }
+    usage::tell(std::slice::from_ref(failure));
     std::process::exit(failure.exit as i32);
 }

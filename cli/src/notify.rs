@@ -17,7 +17,7 @@ use crate::http::{Connector, fetch};
 use crate::limits;
 
 /// Environment variable with the path of systemd's socket.
-const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
+pub(crate) const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 
 /// Environment variable with the longest time between two signs of life, in microseconds.
 const WATCHDOG_VARIABLE: &str = "WATCHDOG_USEC";
@@ -82,7 +82,7 @@ fn follow(shutdown: CancellationToken, grace: Duration, ready: impl Future<Outpu
 }
 
 /// Shows that the program still works until it stops. If it hangs, systemd starts it again.
-async fn show_life(shutdown: &CancellationToken) {
+pub(crate) async fn show_life(shutdown: &CancellationToken) {
     let limit = std::env::var(WATCHDOG_VARIABLE).ok();
     let Some(period) = limit.and_then(|limit| life_period(&limit)) else {
         return shutdown.cancelled().await;
@@ -92,10 +92,33 @@ async fn show_life(shutdown: &CancellationToken) {
     }
 }
 
+/// Shows that the program lives while it tries a new one.
+pub(crate) async fn during_trial() -> std::convert::Infallible {
+    loop {
+        send("WATCHDOG=1\nSTATUS=trying a new program");
+        tokio::time::sleep(limits::TRIAL_LIFE_PERIOD).await;
+    }
+}
+
+/// Asks the server on this machine whether it serves. Returns the reason if it does not.
+pub(crate) async fn serves(listen: SocketAddr, data_dir: &Path) -> Result<(), String> {
+    let probed = probe(&reachable(listen), data_dir).await;
+    let (status, text) = probed.map_err(|_| "its port does not respond".to_owned())?;
+    match state_of(status, &text) {
+        State::Ready(_) if status.is_success() => Ok(()),
+        State::Ready(reason) | State::Waiting(reason) => Err(reason),
+    }
+}
+
 /// Time between two signs of life, so that one may be late.
 fn life_period(limit_micros: &str) -> Option<Duration> {
     let limit = limit_micros.parse().ok().filter(|limit| *limit > 0)?;
     Some(Duration::from_micros(limit) / 3)
+}
+
+/// Sets the text that `systemctl status` shows.
+pub(crate) fn status(text: &str) {
+    send(&format!("STATUS={}", text.replace('\n', " ")));
 }
 
 fn send(message: &str) {

@@ -139,6 +139,19 @@ pub(crate) async fn attach(
     Ok((!has_ended(&outcome.error)).then_some(outcome))
 }
 
+/// Turns the failure of an attachment into a warning, as `kubectl run` and `kubectl debug` do. The caller then shows the log.
+/// Failures of this program, such as a signal, stay errors.
+pub(crate) fn or_log<T: Default>(attached: Result<T>, pod: &Object) -> Result<T> {
+    match attached {
+        Err(error) if error.is::<ClientError>() => {
+            let (name, cause) = (pod.name(), Failure::of(&error).message);
+            eprintln!("warning: couldn't attach to pod/{name}, falling back to streaming logs: {cause}");
+            Ok(T::default())
+        }
+        other => other,
+    }
+}
+
 /// Converts the outcome of a command to the result of this program.
 pub(crate) fn result_of(outcome: &StreamOutcome) -> Result<()> {
     if !outcome.error.is_empty() {
@@ -289,5 +302,16 @@ mod tests {
         assert_eq!(failed.to_string(), "command terminated with exit code 137");
         let broken = result_of(&outcome(0, "no such program")).unwrap_err();
         assert_eq!(Failure::of(&broken).message, "no such program");
+    }
+
+    #[test]
+    fn only_a_failure_of_the_cluster_leads_to_the_log() {
+        let pod = serde_json::json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}});
+        let pod = Object::new(pod).unwrap();
+        let refused = failure(&tonic::Status::invalid_argument("no standard input"));
+        assert_eq!(or_log::<Option<u8>>(Err(refused.into()), &pod).unwrap(), None);
+        assert_eq!(or_log(Ok(Some(3)), &pod).unwrap(), Some(3));
+        let signalled = Failure::new(Exit::Other, "terminated");
+        assert!(or_log::<()>(Err(signalled.into()), &pod).is_err());
     }
 }

@@ -5,6 +5,7 @@ use trireme_logic::kind::KindInfo;
 use trireme_logic::kinds::KINDS;
 use trireme_proto::v1::{ApiResource, ResourceRef};
 
+use crate::error_id::ErrorId;
 use crate::exit::{Exit, Failure};
 use crate::input::manifest::Document;
 use crate::object::Object;
@@ -115,7 +116,9 @@ impl Discovery {
                 format!("there is {}; correct apiVersion", known.join(", "))
             };
             let message = format!("no matches for kind {kind:?} in version {api_version_wanted:?}");
-            Failure::new(Exit::NotFound, message).help(help)
+            Failure::new(Exit::NotFound, message)
+                .id(ErrorId::UnknownKind)
+                .help(help)
         })
     }
 
@@ -162,6 +165,7 @@ impl Discovery {
                 Exit::NotFound,
                 format!("the server doesn't have a resource type {text:?}"),
             )
+            .id(ErrorId::UnknownKind)
             .help(help)
         })
     }
@@ -176,6 +180,26 @@ impl Discovery {
             }
         }
         found
+    }
+
+    /// Returns the stored types of a namespace except events, each in its first version.
+    pub(crate) fn namespace_content(&self) -> Vec<&ApiResource> {
+        let mut found: Vec<&ApiResource> = Vec::new();
+        for resource in self.resources.iter().filter(|resource| resource.namespaced) {
+            let is_event = resource.plural == "events" && ["", "events.k8s.io"].contains(&resource.group.as_str());
+            let is_stored = resource.verbs.iter().any(|verb| verb == "watch");
+            let is_known = |known: &&ApiResource| known.group == resource.group && known.plural == resource.plural;
+            if is_stored && !is_event && !found.iter().any(is_known) {
+                found.push(resource);
+            }
+        }
+        found
+    }
+
+    /// Returns the type that the CustomResourceDefinition with this name defines, if it is served.
+    pub(crate) fn defined_by(&self, definition: &str) -> Option<&ApiResource> {
+        let (plural, group) = definition.split_once('.')?;
+        self.resources.iter().find(|r| r.plural == plural && r.group == group)
     }
 
     /// Parses the positional arguments of most commands: `pods`, `pods a b`, `pods,svc`, `all`, `deploy/a svc/b`.

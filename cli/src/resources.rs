@@ -65,11 +65,17 @@ pub(crate) struct Selection {
     pub(crate) fields: String,
 }
 
-fn stub(link: &Link) -> ResourcesClient<trireme_client::Channel> {
+type Stub = ResourcesClient<trireme_client::Channel>;
+
+/// Returns a call that the client can repeat. Each attempt sends a copy of the request.
+fn attempts<R: Clone, Fut>(request: R, send: impl Fn(Stub, R) -> Fut) -> impl Fn(Link) -> Fut {
     let bound = trireme_client::limits::RESPONSE_MAX_BYTES;
-    ResourcesClient::new(link.channel.clone())
-        .max_decoding_message_size(bound)
-        .max_encoding_message_size(bound)
+    move |link: Link| {
+        let stub = ResourcesClient::new(link.channel)
+            .max_decoding_message_size(bound)
+            .max_encoding_message_size(bound);
+        send(stub, request.clone())
+    }
 }
 
 fn list_request(
@@ -145,10 +151,7 @@ impl Resources {
             view: view.into(),
             resource_version: String::new(),
         };
-        let call = |link: Link| {
-            let request = request.clone();
-            async move { stub(&link).get(request).await }
-        };
+        let call = attempts(request, |mut api, sent| async move { api.get(sent).await });
         self.client.read(call).await
     }
 
@@ -188,10 +191,7 @@ impl Resources {
     ) -> Result<(), ClientError> {
         request.limit = self.page_items;
         loop {
-            let call = |link: Link| {
-                let request = request.clone();
-                async move { stub(&link).list(request).await }
-            };
+            let call = attempts(request.clone(), |mut api, sent| async move { api.list(sent).await });
             let mut page = self.client.read(call).await?;
             request.r#continue = std::mem::take(&mut page.r#continue);
             take(page);
@@ -205,6 +205,31 @@ impl Resources {
     pub(crate) async fn list(&self, resource: &ResourceRef, selection: &Selection) -> Result<Vec<Object>> {
         let list = self.list_items(resource, selection, v1::View::Object).await?;
         list.items.iter().map(object_of).collect()
+    }
+
+    /// Reads the names of the first objects of a range.
+    pub(crate) async fn first_page(&self, resource: &ResourceRef, limit: i64) -> Result<v1::ListResponse, ClientError> {
+        let request = v1::ListRequest {
+            limit,
+            ..list_request(resource, &Selection::default(), v1::Encoding::Json, v1::View::Metadata)
+        };
+        let call = attempts(request, |mut api, sent| async move { api.list(sent).await });
+        self.client.read(call).await
+    }
+
+    /// Reads a page of an object's history, backwards from a revision; 0 for the latest.
+    pub(crate) async fn history(
+        &self,
+        resource: &ResourceRef,
+        revision: i64,
+    ) -> Result<v1::HistoryResponse, ClientError> {
+        let request = v1::HistoryRequest {
+            resource: Some(resource.clone()),
+            encoding: v1::Encoding::Json.into(),
+            revision,
+        };
+        let call = attempts(request, |mut api, sent| async move { api.history(sent).await });
+        self.client.read(call).await
     }
 
     /// Watches a selection after a revision. With revision 0, the current objects come first.
@@ -237,10 +262,7 @@ impl Resources {
             field_manager: self.manager(options),
             ..Default::default()
         };
-        let call = |link: Link| {
-            let request = request.clone();
-            async move { stub(&link).create(request).await }
-        };
+        let call = attempts(request, |mut api, sent| async move { api.create(sent).await });
         self.client.write(call).await
     }
 
@@ -302,10 +324,7 @@ impl Resources {
             force: patch.force,
             ..Default::default()
         };
-        let call = |link: Link| {
-            let request = request.clone();
-            async move { stub(&link).patch(request).await }
-        };
+        let call = attempts(request, |mut api, sent| async move { api.patch(sent).await });
         if is_preconditioned {
             self.client.write_preconditioned(call).await
         } else {
@@ -329,10 +348,7 @@ impl Resources {
             field_manager: self.manager(options),
             ..Default::default()
         };
-        let call = |link: Link| {
-            let request = request.clone();
-            async move { stub(&link).update(request).await }
-        };
+        let call = attempts(request, |mut api, sent| async move { api.update(sent).await });
         self.client.write(call).await
     }
 
@@ -344,10 +360,7 @@ impl Resources {
             encoding: v1::Encoding::Json.into(),
             ..request
         };
-        let call = |link: Link| {
-            let request = request.clone();
-            async move { stub(&link).delete(request).await }
-        };
+        let call = attempts(request, |mut api, sent| async move { api.delete(sent).await });
         if preconditioned {
             self.client.write_preconditioned(call).await
         } else {

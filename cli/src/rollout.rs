@@ -65,6 +65,11 @@ fn stateful_set_progress(object: &Object) -> Progress {
     }
     if object.value().pointer("/spec/updateStrategy/rollingUpdate").is_none() {
         let revision = object.text("/status/updateRevision");
+        if revision != object.text("/status/currentRevision") {
+            return Progress::Waiting(format!(
+                "waiting for statefulset rolling update to complete {updated} pods at revision {revision}..."
+            ));
+        }
         return Progress::Done(format!(
             "statefulset rolling update complete {updated} pods at revision {revision}..."
         ));
@@ -201,6 +206,14 @@ mod tests {
         assert!(stateful(1, 3, 1).contains("1 out of 2 new pods"));
         assert!(stateful(1, 3, 2).starts_with("done: partitioned roll out complete: 2 new"));
         assert!(stateful(0, 3, 3).ends_with("complete: 3 new pods have been updated..."));
+        let without_partition = |current: &str| {
+            let status = json!({
+                "observedGeneration": 2, "readyReplicas": 3, "currentRevision": current, "updateRevision": "db-x",
+            });
+            text("StatefulSet", json!({"replicas": 3}), status)
+        };
+        assert!(without_partition("db-old").starts_with("waiting for statefulset rolling update"));
+        assert!(without_partition("db-x").starts_with("done: "));
         let on_delete = json!({"updateStrategy": {"type": "OnDelete"}});
         assert!(text("DaemonSet", on_delete, json!({})).starts_with("failed: "));
     }

@@ -9,6 +9,7 @@ use trireme_client::{ActsAs, Client, Kubeconfig, Overrides};
 use trireme_logic::apply::APPLIER;
 use trireme_proto::v1::ApiResource;
 
+use crate::error_id::ErrorId;
 use crate::exit::{Exit, Failure};
 use crate::kinds_cache::KindsCache;
 use crate::limits;
@@ -285,6 +286,7 @@ pub(crate) fn kubeconfig_files(named: Option<&str>) -> Result<Vec<PathBuf>, Fail
             Exit::Local,
             "no kubeconfig file is named, and none is in the usual places",
         )
+        .id(ErrorId::NoKubeconfig)
         .help("set KUBECONFIG or pass --kubeconfig FILE; `trireme up` starts a local cluster and makes one")
     })
 }

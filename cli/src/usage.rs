@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{ArgMatches, Command};
+use clap::{ArgMatches, Command, CommandFactory};
 
+use crate::args::Cli;
 use crate::exit::{Exit, Failure};
 use crate::resolve::distance;
 use crate::words::Line;
@@ -106,11 +107,44 @@ const DIFF_FAILED: u8 = 2;
 pub(crate) fn exit_code(path: &[&str], exit: Exit) -> u8 {
     match path {
         ["diff", ..] => DIFF_FAILED,
-        // These are only in this program.
-        ["auth", verb, ..] if !["can-i", "reconcile", "whoami"].contains(verb) => exit as u8,
-        ["debug", verb, ..] if *verb != "pod" => exit as u8,
-        [verb, ..] if KUBECTLS.contains(verb) => FAILED,
+        _ if is_kubectls(path) => FAILED,
         _ => exit as u8,
+    }
+}
+
+/// Returns true for a command that `kubectl` has, too.
+fn is_kubectls(path: &[&str]) -> bool {
+    match path {
+        ["auth", verb, ..] => ["can-i", "reconcile", "whoami"].contains(verb),
+        ["config", "check", ..] | [] => false,
+        ["debug", verb, ..] => *verb == "pod",
+        [verb, ..] => KUBECTLS.contains(verb),
+    }
+}
+
+/// Prints the failures that end this program, as text or as JSON.
+pub(crate) fn tell(failures: &[Failure]) {
+    let words: Vec<OsString> = std::env::args_os().collect();
+    if wants_json(&line_of(&words, &Cli::command())) {
+        return failures.iter().for_each(|failure| eprintln!("{}", failure.to_json()));
+    }
+    for (position, failure) in failures.iter().enumerate() {
+        eprintln!("{}", failure.line());
+        let help = failure.help_line();
+        // Print the same remedy only once, after the last failure that it is for.
+        if failures.get(position + 1).is_none_or(|next| next.help_line() != help) {
+            eprintln!("{help}");
+        }
+    }
+}
+
+/// Returns true if errors are for a program. Scripts for `kubectl` expect text, also with `-o json`.
+fn wants_json(line: &Line<'_>) -> bool {
+    let is_json = |option: &str| line.value(option) == Some("json");
+    match line.path.as_slice() {
+        // `install` and `up` read the last lines of these.
+        ["server" | "agent"] => false,
+        path => is_json("log_format") || (is_json("output") && !is_kubectls(path)),
     }
 }
 
@@ -142,11 +176,7 @@ pub(crate) fn end(error: &clap::Error, words: &[OsString], root: &Command) -> ! 
             std::process::exit(exit_code(path, Exit::Usage).into());
         }
         _ => {
-            let failure = explain(error, &line);
-            eprintln!("{}", failure.line());
-            if !failure.help.is_empty() {
-                eprintln!("help: {}", failure.help);
-            }
+            tell(&[explain(error, &line)]);
             let is_known = !path.is_empty();
             let code = if is_known { exit_code(path, Exit::Usage) } else { FAILED };
             std::process::exit(code.into());
@@ -284,10 +314,21 @@ fn explain(error: &clap::Error, line: &Line<'_>) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
-    use crate::args::Cli;
+
+    #[test]
+    fn errors_are_json_only_for_programs_that_ask() {
+        for (line, expected) in [
+            ("trireme cluster status -o json", true),
+            ("trireme get pods --log-format=json", true),
+            ("trireme get pods -o json", false),
+            ("trireme cluster status", false),
+            ("trireme exec a -- b --log-format json", false),
+        ] {
+            let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+            assert_eq!(wants_json(&line_of(&words, &Cli::command())), expected, "{line}");
+        }
+    }
 
     #[test]
     fn a_command_without_a_verb_gets_help() {

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use trireme_proto::schema::{FieldSchema, MessageSchema};
 
 use super::{
     LAST_APPLIED,
     three_way::{inner_schema, item_keys, schema_of},
 };
+use crate::limits::SHOWN_VALUE_CHARS;
 use crate::object::Object;
 
 /// Value shown for the data of a Secret.
@@ -31,6 +32,42 @@ pub(crate) struct Difference {
     pub(crate) before: Option<Value>,
     /// Value after; `None` if the field is removed.
     pub(crate) after: Option<Value>,
+}
+
+impl Difference {
+    /// Returns `BEFORE -> AFTER`. Of long values, it shows the part in which they begin to differ.
+    pub(crate) fn values_text(&self) -> String {
+        let (before, after) = (value_text(&self.before), value_text(&self.after));
+        let equal = before.chars().zip(after.chars()).take_while(|(a, b)| a == b).count();
+        let is_long = before.chars().count().max(after.chars().count()) > SHOWN_VALUE_CHARS;
+        let start = if is_long && equal > SHOWN_VALUE_CHARS / 2 {
+            equal - SHOWN_VALUE_CHARS / 3
+        } else {
+            0
+        };
+        format!("{} -> {}", excerpt(&before, start), excerpt(&after, start))
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        json!({"path": self.path, "before": self.before, "after": self.after})
+    }
+}
+
+/// Returns a value without the quotes of a string.
+fn value_text(value: &Option<Value>) -> String {
+    match value {
+        None => "<none>".to_owned(),
+        Some(Value::String(text)) => text.clone(),
+        Some(other) => other.to_string(),
+    }
+}
+
+/// Returns the part of a text that begins at the character `start`, with dots for the rest.
+fn excerpt(text: &str, start: usize) -> String {
+    let mut rest = text.chars().skip(start);
+    let shown: String = rest.by_ref().take(SHOWN_VALUE_CHARS).collect();
+    let dots = |is_cut: bool| if is_cut { "..." } else { "" };
+    format!("{}{shown}{}", dots(start > 0), dots(rest.next().is_some()))
 }
 
 /// Compares two versions of an object. Ignores what only the server writes, and hides the data of Secrets.
@@ -145,7 +182,6 @@ fn member(path: &str, name: &str) -> String {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
-    use serde_json::json;
 
     use super::*;
 
@@ -161,6 +197,17 @@ mod tests {
             format!("{}: {before} -> {after}", difference.path)
         };
         differences(&object(before), &object(after)).iter().map(tell).collect()
+    }
+
+    #[test]
+    fn long_values_are_shown_where_they_differ() {
+        let (start, shown) = ("é".repeat(100), "é".repeat(SHOWN_VALUE_CHARS / 3));
+        let difference = Difference {
+            path: String::new(),
+            before: Some(json!(format!("{start}a"))),
+            after: Some(json!(start)),
+        };
+        assert_eq!(difference.values_text(), format!("...{shown}a -> ...{shown}"));
     }
 
     #[test]

@@ -2,6 +2,9 @@
 //!
 //! Fields in the new version are set. Fields only in the last applied version are removed. All other fields stay. Lists
 //! are merged item by item if a strategic merge patch would do so. Custom kinds have no such lists, as in `kubectl`.
+//!
+//! Server-side apply cannot replace this merge. `kubectl apply` merges on the client by default, and both programs must give the
+//! same result.
 
 use serde_json::{Map, Value};
 use trireme_logic::{kinds, object::KindOps};

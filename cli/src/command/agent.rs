@@ -13,9 +13,13 @@ use trireme_node_agent::{
 };
 
 use crate::command::server::{host_name, parse_token, stop_on_signal};
+use crate::config_file::flags::FileFlags;
+use crate::config_watch::restart_on_change;
+use crate::error_id::ErrorId;
 use crate::exit::{Exit, Failure};
 use crate::input::static_pod;
-use crate::{config_file, duration, notify};
+use crate::launch::{Launch, Probe};
+use crate::{config_file, duration, limits, notify};
 
 /// Runtime that runs the pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
@@ -66,6 +70,9 @@ pub(crate) struct AgentArgs {
     /// File with values for these flags; empty for none (default: /etc/trireme/config.yaml, if it exists)
     #[arg(long, env = config_file::PATH_VARIABLE, value_name = "FILE")]
     config: Option<OsString>,
+    /// Restart by itself when its settings in this file have changed and are valid; pods keep running
+    #[arg(long)]
+    watch_config: bool,
     /// Address (host:port) of a server; repeatable
     #[arg(long, required = true, value_name = "HOST:PORT", value_delimiter = ',')]
     join: Vec<String>,
@@ -127,9 +134,12 @@ pub(crate) struct AgentArgs {
     /// Maximum number of pods on the node
     #[arg(long, value_name = "COUNT")]
     max_pods: Option<u32>,
-    /// Maximum number of processes of one pod (default: no limit)
+    /// Maximum number of processes of one pod (default: half of the machine's)
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     pod_max_pids: Option<u32>,
+    /// Kernel settings that pods may change beside the safe ones, such as net.core.somaxconn,kernel.msg*
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    allowed_unsafe_sysctls: Vec<String>,
     /// Resources for the agent and the container runtime, such as cpu=100m,memory=200Mi; pods do not get them
     #[arg(long, default_value = "", hide_default_value = true, value_name = "LIST")]
     kube_reserved: Reserved,
@@ -206,6 +216,7 @@ impl AgentArgs {
         config.register_node = self.register_node;
         config.pods_max = self.max_pods.unwrap_or(config.pods_max);
         config.pod_processes_max = self.pod_max_pids;
+        config.unsafe_sysctls = self.allowed_unsafe_sysctls;
         config.kube_reserved = self.kube_reserved;
         config.system_reserved = self.system_reserved;
         config.shutdown_grace = ShutdownGrace {
@@ -220,9 +231,18 @@ impl AgentArgs {
 }
 
 /// Runs the agent until a signal stops it.
-pub(crate) fn run(args: AgentArgs) -> Result<()> {
-    let config = args.config()?;
+pub(crate) fn run(args: AgentArgs, from_file: FileFlags) -> Result<()> {
+    let named = args.config.clone().unwrap_or_else(|| config_file::DEFAULT_PATH.into());
+    let watched = args.watch_config.then(|| (PathBuf::from(named), from_file.clone()));
+    let mut config = args.config()?;
+    let launch = Launch::begin(&config.data_dir, Probe::Agent)?;
+    config.switcher = launch.switcher();
+    // The agent's containerd and its containers inherit the limit.
+    crate::open_files::raise_limit();
+    crate::reload::on_signal(from_file, None).context("cannot listen for signals")?;
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(cores.min(limits::AGENT_THREADS_MAX))
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
@@ -235,7 +255,13 @@ pub(crate) fn run(args: AgentArgs) -> Result<()> {
             pods_grace.unwrap_or_default(),
             shutdown.clone(),
         );
-        trireme_node_agent::run(config, shutdown).await.map_err(explain)
+        let agent = trireme_node_agent::run(config, shutdown.clone());
+        let switcher = launch.switcher();
+        let agent = launch.run(&shutdown, async { agent.await.map_err(explain) });
+        match watched {
+            Some((path, started)) => restart_on_change(&path, &started, &switcher, &shutdown, agent).await,
+            None => agent.await,
+        }
     })
 }
 
@@ -244,9 +270,11 @@ pub(crate) fn explain(error: AgentError) -> Error {
     let message = error.to_string();
     match error {
         AgentError::NoToken | AgentError::Expired => Failure::new(Exit::Forbidden, message)
+            .id(ErrorId::JoinRefused)
             .help("make a token with `trireme token create --role node`")
             .into(),
         AgentError::InUse { .. } => Failure::new(Exit::Local, message)
+            .id(ErrorId::DataDirInUse)
             .help("stop it, or pass another --data-dir")
             .into(),
         other => Error::new(other),

@@ -132,7 +132,7 @@ impl AuditArgs {
     }
 }
 
-async fn read(request: &ReadAuditRequest, session: &Session) -> Result<ReadAuditResponse> {
+pub(crate) async fn read(request: &ReadAuditRequest, session: &Session) -> Result<ReadAuditResponse> {
     let call = |link: Link| {
         let request = request.clone();
         async move {
@@ -163,7 +163,7 @@ fn full_name(text: &str, discovery: &Discovery) -> String {
     full
 }
 
-fn events_of(records: &[AuditRecord]) -> Vec<Value> {
+pub(crate) fn events_of(records: &[AuditRecord]) -> Vec<Value> {
     let parse = |record: &AuditRecord| serde_json::from_slice(&record.event).unwrap_or_default();
     records.iter().map(parse).collect()
 }
@@ -183,17 +183,23 @@ fn new_table() -> Table {
     Table::new(["Time", "User", "Verb", "Resource", "Object", "Code", "From"])
 }
 
+/// Returns the user of a record, with the impersonated one.
+pub(crate) fn user_of(event: &Value) -> String {
+    let name = |field: &str| event[field]["username"].as_str().unwrap_or_default();
+    match (name("user"), name("impersonatedUser")) {
+        ("", _) => "<unknown>".to_owned(),
+        (user, "") => user.to_owned(),
+        (user, other) => format!("{user} as {other}"),
+    }
+}
+
 fn row_of(event: &Value) -> [String; 7] {
     let text = |path: &str| event.pointer(path).and_then(Value::as_str).unwrap_or_default();
     let joined = |parts: [&str; 2], separator: &str| {
         let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
         parts.join(separator)
     };
-    let user = match (text("/user/username"), text("/impersonatedUser/username")) {
-        ("", _) => "<unknown>".to_owned(),
-        (user, "") => user.to_owned(),
-        (user, other) => format!("{user} as {other}"),
-    };
+    let user = user_of(event);
     let resource = match text("/objectRef/resource") {
         "" => text("/requestURI").to_owned(),
         resource => {

@@ -40,6 +40,8 @@ enum Load {
 A hollow node has a session, sends heartbeats and reports pods like a real one. Its pods run as soon as they are assigned. A container
 with the arguments `exit N` ends at once with code N, all others run until they are deleted.
 
+Each node takes a pod range. A local cluster has 64 of them, unless it was made with `trireme up --cluster-cidr 10.128.0.0/10`.
+
 Run the command again with the same token to continue with the same nodes. To remove them, stop it and run
 `trireme delete nodes -l trireme.io/hollow=true`.")]
 struct HollowArgs {

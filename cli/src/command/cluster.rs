@@ -5,7 +5,9 @@ mod backup;
 mod force_new_cluster;
 mod keys;
 mod kubeconfig;
+mod settings;
 mod support_bundle;
+mod upgrade;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,9 +18,11 @@ use serde_json::{Value, json};
 use trireme_client::{ClientError, Link, NoQuorum};
 use trireme_proto::v1::cluster_client::ClusterClient;
 use trireme_proto::v1::{
-    Alarm, ClearAlarmRequest, JoinRole, LaneUse, Member, RemoveMemberRequest, StatusResponse, TransferLeadershipRequest,
+    Alarm, ClearAlarmRequest, JoinRole, Member, PriorityLevelUse, RemoveMemberRequest, StatusResponse,
+    TransferLeadershipRequest,
 };
 
+pub(crate) use self::backup::save as download_backup;
 use crate::command::token::create_token;
 use crate::exit::{Exit, Failure};
 use crate::output::table::Table;
@@ -35,6 +39,8 @@ use crate::session::Session;
   trireme cluster remove oar-2
   trireme cluster replace oar-2
   trireme cluster transfer-leader oar-3
+  trireme cluster upgrade trireme_0.2.0_amd64.deb
+  trireme cluster finalize
   trireme cluster kubeconfig --data-dir /var/lib/trireme --output a.kubeconfig
   trireme cluster certs
   trireme cluster rotate-ca
@@ -94,6 +100,10 @@ enum Verb {
         /// Name or id of the affected server (default: the whole cluster)
         member: Option<String>,
     },
+    /// Replace the program of all servers and agents, or go back
+    Upgrade(upgrade::UpgradeArgs),
+    /// Raise the cluster version after an upgrade; then there is no way back
+    Finalize,
     /// Create a kubeconfig with a new administrator's certificate
     Kubeconfig(kubeconfig::KubeconfigArgs),
     /// List all certificates with their expiry
@@ -107,21 +117,27 @@ enum Verb {
     RotateKeys,
     /// Fetch the key that opens backups
     RecoveryKey(keys::RecoveryKeyArgs),
+    /// Show and change the settings that all servers share
+    Settings(settings::SettingsArgs),
     /// Collect what others need to find a fault, without secrets
     SupportBundle(support_bundle::SupportBundleArgs),
-    /// Save all data of the running cluster to a file
+    /// Save all data to a file, and manage the scheduled backups
     Backup(backup::BackupArgs),
     /// Create the first server of a new cluster from a backup
-    Restore(force_new_cluster::RestoreArgs),
+    Restore(Box<force_new_cluster::RestoreArgs>),
     /// Create a new cluster from one surviving server, after the majority was lost for good
     Recover(force_new_cluster::RecoverArgs),
 }
 
 impl ClusterArgs {
     /// Runs the subcommands that need no running cluster. Returns the others.
-    pub(crate) async fn run_offline(self) -> Result<Option<Self>> {
+    pub(crate) async fn run_offline(self, namespace: &str) -> Result<Option<Self>> {
         match self.verb {
-            Verb::Restore(args) => force_new_cluster::restore(args).await.map(|()| None),
+            Verb::Backup(args) => {
+                let verb = args.run_offline(namespace).await?.map(Verb::Backup);
+                Ok(verb.map(|verb| Self { verb }))
+            }
+            Verb::Restore(args) => force_new_cluster::restore(*args).await.map(|()| None),
             Verb::Recover(args) => force_new_cluster::recover(args).await.map(|()| None),
             Verb::Kubeconfig(args) => match args.data_dir.clone() {
                 Some(data_dir) => args.run_in(&data_dir).map(|()| None),
@@ -137,11 +153,14 @@ impl ClusterArgs {
 pub(crate) async fn run(args: ClusterArgs, session: &Session) -> Result<()> {
     let verb = match args.verb {
         Verb::Backup(args) => return backup::run(args, session).await,
+        Verb::Settings(args) => return settings::run(args, session).await,
         Verb::SupportBundle(args) => return support_bundle::run(args, session).await,
         Verb::Kubeconfig(args) => return args.run(session).await,
         Verb::Certs { output } => return keys::certificates(&output, session).await,
         Verb::RotateCa(args) => return authority::rotate(args, session).await,
         Verb::RotateKeys => return keys::rotate(session).await,
+        Verb::Upgrade(args) => return upgrade::run(args, session).await,
+        Verb::Finalize => return upgrade::finalize(session).await,
         Verb::RecoveryKey(args) => return keys::recovery_key(args, session).await,
         verb => verb,
     };
@@ -149,6 +168,9 @@ pub(crate) async fn run(args: ClusterArgs, session: &Session) -> Result<()> {
     match verb {
         Verb::Status { output } => {
             show(&status, &output.format(), true)?;
+            if let Some(reminder) = upgrade::reminder(&status) {
+                warn(reminder);
+            }
             if !status.unfetched_recovery_key.is_empty() {
                 warn(
                     "no administrator has fetched the recovery key yet, and without it, a backup cannot be restored if all \
@@ -201,11 +223,14 @@ pub(crate) async fn run(args: ClusterArgs, session: &Session) -> Result<()> {
             })
         }
         Verb::Backup(_)
+        | Verb::Settings(_)
         | Verb::SupportBundle(_)
         | Verb::Kubeconfig(_)
         | Verb::Certs { .. }
         | Verb::RotateCa(_)
         | Verb::RotateKeys
+        | Verb::Upgrade(_)
+        | Verb::Finalize
         | Verb::RecoveryKey(_)
         | Verb::Restore(_)
         | Verb::Recover(_) => unreachable!("handled before"),
@@ -374,8 +399,8 @@ fn status_text(status: &StatusResponse, wide: bool) -> String {
                 known(m.applied_index.to_string()),
                 m.state_hash.clone(),
                 m.version.clone(),
-                by_lane(m, |lane| lane.waiting),
-                by_lane(m, |lane| lane.refused),
+                by_level(m, |level| level.waiting),
+                by_level(m, |level| level.refused),
             ]);
         }
         table.row(row);
@@ -385,31 +410,37 @@ fn status_text(status: &StatusResponse, wide: bool) -> String {
         .iter()
         .find(|m| m.id == status.leader_id)
         .map_or("none", |m| m.name.as_str());
+    let now_seconds = jiff::Timestamp::now().as_second();
+    let backups = status.backups.as_ref();
+    let backups = backups.map_or_else(String::new, |backups| backup::list::status_line(backups, now_seconds));
     let alarms: String = status.alarms.iter().map(alarm_text).collect();
     format!(
-        "Cluster {}, leader {leader}, term {}\n{alarms}\n{}",
+        "Cluster {}, version {}, leader {leader}, term {}\n{backups}{alarms}\n{}",
         status.cluster_id,
+        status.cluster_version,
         status.term,
         table.render(true)
     )
 }
 
 /// One figure of each priority level: `system 0, users 3, bulk 12`.
-fn by_lane(member: &Member, figure: impl Fn(&LaneUse) -> u64) -> String {
-    let lanes = member.lanes.iter();
-    let told: Vec<String> = lanes.map(|lane| format!("{} {}", lane.lane, figure(lane))).collect();
+fn by_level(member: &Member, figure: impl Fn(&PriorityLevelUse) -> u64) -> String {
+    let levels = member.priority_levels.iter();
+    let told: Vec<String> = levels
+        .map(|level| format!("{} {}", level.name, figure(level)))
+        .collect();
     told.join(", ")
 }
 
-fn lane_json(lane: &LaneUse) -> Value {
+fn level_json(level: &PriorityLevelUse) -> Value {
     json!({
-        "lane": lane.lane,
-        "seatsInUse": lane.seats_in_use,
-        "seats": lane.seats,
-        "waiting": lane.waiting,
-        "answerBytes": lane.answer_bytes,
-        "admitted": lane.admitted,
-        "refused": lane.refused,
+        "lane": level.name,
+        "seatsInUse": level.seats_in_use,
+        "seats": level.seats,
+        "waiting": level.waiting,
+        "answerBytes": level.answer_bytes,
+        "admitted": level.admitted,
+        "refused": level.refused,
     })
 }
 
@@ -444,7 +475,8 @@ fn to_json(status: &StatusResponse) -> Value {
                 "healthMessage": m.health_message,
                 "stateHash": m.state_hash,
                 "version": m.version,
-                "lanes": m.lanes.iter().map(lane_json).collect::<Vec<_>>(),
+                "clusterVersions": m.release.as_ref().map(|r| [r.oldest_cluster_version, r.newest_cluster_version]),
+                "lanes": m.priority_levels.iter().map(level_json).collect::<Vec<_>>(),
             })
         })
         .collect();
@@ -463,10 +495,12 @@ fn to_json(status: &StatusResponse) -> Value {
         .collect();
     json!({
         "clusterId": status.cluster_id,
+        "clusterVersion": status.cluster_version,
         "leaderId": status.leader_id,
         "term": status.term,
         "members": members,
         "alarms": alarms,
+        "backups": status.backups.as_ref().map(backup::list::status_json),
         "unfetchedRecoveryKey": status.unfetched_recovery_key,
     })
 }
@@ -526,6 +560,7 @@ mod tests {
             members,
             leader_id: 1,
             term: 3,
+            cluster_version: 1,
             alarms: vec![Alarm {
                 kind: "Corrupt".to_owned(),
                 member_id: 2,
@@ -536,7 +571,7 @@ mod tests {
             ..Default::default()
         };
         expect![[r#"
-            Cluster c, leader server-1, term 3
+            Cluster c, version 1, leader server-1, term 3
 
             ALARM Corrupt: server-2: its log is damaged
               remedy: `trireme cluster replace server-2`

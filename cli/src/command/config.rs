@@ -1,5 +1,6 @@
 //! `config` and `use` commands: show and change kubeconfig files.
 
+mod check;
 mod entries;
 mod file;
 mod property;
@@ -45,6 +46,8 @@ enum Verb {
         #[command(flatten)]
         output: OutputArgs,
     },
+    /// Check the configuration file of a server or agent
+    Check(check::CheckArgs),
     /// Show the current context
     CurrentContext,
     /// List the contexts
@@ -139,6 +142,7 @@ impl Verb {
     /// Reads the file that the verb shows or changes.
     fn file(&self, connect: &ConnectArgs) -> Result<File> {
         let (list, name) = match self {
+            Self::Check(_) => unreachable!("it reads no kubeconfig"),
             Self::View { .. }
             | Self::CurrentContext
             | Self::GetContexts { .. }
@@ -184,8 +188,12 @@ pub(crate) fn names_in(connect: &ConnectArgs, list: &str) -> Result<Vec<String>>
 
 /// Runs `config`.
 pub(crate) fn run(args: ConfigArgs, connect: &ConnectArgs) -> Result<()> {
+    if let Verb::Check(args) = &args.verb {
+        return check::run(args);
+    }
     let mut file = args.verb.file(connect)?;
     let message = match args.verb {
+        Verb::Check(_) => unreachable!("handled above"),
         Verb::View {
             minify,
             raw,

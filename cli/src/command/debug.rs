@@ -14,6 +14,7 @@ use trireme_control_plane::offline::{
 };
 use trireme_proto::yaml;
 
+pub(super) use self::network::explain_connection;
 use crate::exit::{Exit, Failure};
 use crate::output::table::{Table, harmless};
 use crate::output::{OutputArgs, show};

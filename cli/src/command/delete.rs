@@ -1,5 +1,7 @@
 //! `delete` command: deletes objects and waits until they are gone.
 
+mod preview;
+
 use std::time::Duration;
 
 use anyhow::Result;
@@ -131,7 +133,11 @@ pub(crate) async fn remove(
   trireme delete deploy/hello svc/hello
   trireme delete -f hello.yaml
   trireme delete pods -l app=hello --now
-  trireme delete pods --all -n shop --wait=false")]
+  trireme delete pods --all -n shop --wait=false
+  trireme delete namespace shop --dry-run
+
+Before a namespace or a CustomResourceDefinition is deleted, the objects that go with it are shown. On a terminal, the command then
+asks. Scripts are never asked.")]
 pub(crate) struct DeleteArgs {
     /// TYPE NAME..., TYPE/NAME..., or TYPE with -l or --all
     resources: Vec<String>,
@@ -154,6 +160,9 @@ pub(crate) struct DeleteArgs {
     /// Show the objects, and ask before deleting them
     #[arg(short = 'i', long)]
     interactive: bool,
+    /// Do not ask before deleting a namespace or a definition with its content
+    #[arg(short = 'y', long, conflicts_with = "interactive")]
+    yes: bool,
     /// Send the request to this path of the API server
     #[arg(long, value_name = "PATH", conflicts_with_all = ["resources", "recursive"])]
     raw: Option<String>,
@@ -222,7 +231,9 @@ pub(crate) async fn run(args: DeleteArgs, session: &Session) -> Result<()> {
     let dry_run = args.dry_run != DryRun::None;
     let mut outcomes = Outcomes::default();
     let victims = find(&args, session, &discovery, &resources, &mut outcomes).await?;
-    if args.interactive && !victims.is_empty() && !are_confirmed(&victims)? {
+    let has_content = preview::show(&victims, &discovery, &resources).await;
+    let asks = args.interactive || (has_content && !args.yes && !dry_run && preview::is_attended());
+    if asks && !victims.is_empty() && !are_confirmed(&victims)? {
         say("deletion is cancelled")?;
         return outcomes.finish();
     }

@@ -1,5 +1,6 @@
 //! `get` command: shows objects as a table or in another format.
 
+mod decode;
 mod rows;
 mod sort;
 mod watch;
@@ -29,12 +30,14 @@ use crate::session::Session;
   trireme get deploy/hello svc/hello
   trireme get pods -l app=hello --field-selector status.phase=Running -w
   trireme get all -n shop
+  trireme get everything -n shop
+  trireme get secret login --decode password
   trireme get pods --sort-by .metadata.creationTimestamp -L app
   trireme get deploy/hello -o manifest > hello.yaml
   trireme get pod hello -o jsonpath='{.status.podIP}'
   trireme get --raw /readyz?verbose")]
 pub(crate) struct GetArgs {
-    /// TYPE[,TYPE...] [NAME...], or TYPE/NAME...
+    /// TYPE[,TYPE...] [NAME...], TYPE/NAME..., or `everything` for all types of a namespace
     pub(crate) resources: Vec<String>,
     #[command(flatten)]
     files: FileArgs,
@@ -52,6 +55,9 @@ pub(crate) struct GetArgs {
     /// Part of the object to show, such as `status` or `scale`
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     subresource: String,
+    /// Print the value of this key of a Secret, not its base64 form
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["raw", "filename", "watch", "watch_only", "output"])]
+    decode: Option<String>,
     /// Start each name with its type
     #[arg(long)]
     show_kind: bool,
@@ -110,6 +116,9 @@ pub(crate) async fn run(args: GetArgs, session: &Session) -> Result<()> {
     if let Some(path) = &args.raw {
         return print_response(session, Method::GET, path, "").await;
     }
+    if let Some(key) = &args.decode {
+        return decode::run(&args.resources, key, session).await;
+    }
     args.check()?;
     let asked = asked(&args, session, &session.discovery().await?).await?;
     let get = Get {
@@ -156,7 +165,16 @@ async fn asked(args: &GetArgs, session: &Session, discovery: &Discovery) -> Resu
     if args.resources.is_empty() {
         return Err(nothing_to_get().into());
     }
-    let targets = discovery.targets(&args.resources)?;
+    // It is no category like `all`, so that `delete` does not know it.
+    let targets = if args.resources == ["everything"] {
+        let whole = |resource: &ApiResource| Target {
+            resource: resource.clone(),
+            names: Vec::new(),
+        };
+        discovery.namespace_content().into_iter().map(whole).collect()
+    } else {
+        discovery.targets(&args.resources)?
+    };
     refuse_names(&targets, args.selection.is_given())?;
     refuse_names_everywhere(&targets, args.all_namespaces)?;
     if targets.iter().any(|target| target.names.is_empty()) && !args.subresource.is_empty() {

@@ -12,6 +12,7 @@ use crate::command::server::ServerArgs;
 use crate::command::token::create_token;
 use crate::config_file::flags::{failure_in, parse_alone};
 use crate::config_file::{ConfigFile, DEFAULT_PATH, Daemon, Settings};
+use crate::error_id::ErrorId;
 use crate::exit::{Exit, Failure};
 use crate::install::advice::{Invitation, after_server, without_systemd};
 use crate::install::checks::{self, Finding, Verdict};
@@ -116,7 +117,7 @@ struct CheckArgs {
 pub(crate) async fn run(args: InstallArgs) -> Result<()> {
     match args.verb {
         Verb::Server(args) => server(args).await,
-        Verb::Agent(args) => install(Daemon::Agent, args.given.settings, &args.options)
+        Verb::Agent(args) => install(Daemon::Agent, args.given.settings, &args.options, &mut Vec::new())
             .await
             .map(drop),
         Verb::Check(args) => check(&args).await,
@@ -125,7 +126,8 @@ pub(crate) async fn run(args: InstallArgs) -> Result<()> {
 
 /// Installs a server, invites others, and makes the machine a node if that is wanted.
 async fn server(args: ServerInstallArgs) -> Result<()> {
-    let outcome = install(Daemon::Server, args.given.settings, &args.options).await?;
+    let mut told = Vec::new();
+    let outcome = install(Daemon::Server, args.given.settings, &args.options, &mut told).await?;
     let Outcome::Runs { is_new, data_dir } = outcome else {
         if args.with_agent {
             say("\nWhen the server runs, make this machine a node with `trireme install agent`.")?;
@@ -145,7 +147,7 @@ async fn server(args: ServerInstallArgs) -> Result<()> {
             given.insert("join".to_owned(), servers(&session).await?.into());
             given.insert("token".to_owned(), invite(&session, JoinRole::Node).await?.into());
         }
-        install(Daemon::Agent, given, &args.options).await?;
+        install(Daemon::Agent, given, &args.options, &mut told).await?;
     }
     if !is_new {
         return Ok(());
@@ -182,9 +184,11 @@ enum Outcome {
     Prepared,
 }
 
-/// Installs one daemon.
-async fn install(daemon: Daemon, given: Settings, options: &Options) -> Result<Outcome> {
-    let (prepared, findings) = prepare(daemon, given, options.root.clone()).await?;
+/// Installs one daemon. `told` has the findings about the machine that the user has seen.
+async fn install(daemon: Daemon, given: Settings, options: &Options, told: &mut Vec<Finding>) -> Result<Outcome> {
+    let (prepared, mut findings) = prepare(daemon, given, options.root.clone()).await?;
+    findings.retain(|finding| !told.contains(finding));
+    told.extend_from_slice(&findings);
     refuse(findings, options.print)?;
     let program = std::env::current_exe()?;
     let installed_program = program_path(&program);
@@ -279,7 +283,9 @@ fn refuse(findings: Vec<Finding>, is_dry: bool) -> Result<(), Failure> {
         return Ok(());
     }
     let message = join(failed.iter().map(|finding| finding.message.clone()).collect());
-    Err(Failure::new(Exit::Local, message).help(join(failed.into_iter().map(|finding| finding.help).collect())))
+    Err(Failure::new(Exit::Local, message)
+        .id(ErrorId::MachineNotReady)
+        .help(join(failed.into_iter().map(|finding| finding.help).collect())))
 }
 
 /// Checks the configuration file, and the machine for each daemon in it.
@@ -313,7 +319,9 @@ async fn check(args: &CheckArgs) -> Result<()> {
         }
     }
     if has_failed {
-        return Err(Failure::new(Exit::Local, "this machine is not ready").into());
+        return Err(Failure::new(Exit::Local, "this machine is not ready")
+            .id(ErrorId::MachineNotReady)
+            .into());
     }
     Ok(())
 }

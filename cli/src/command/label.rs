@@ -44,7 +44,7 @@ pub(crate) struct LabelArgs {
     written: WrittenArgs,
 }
 
-/// What the commands change.
+/// Part of the metadata that the commands change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Field {
     Labels,

@@ -35,11 +35,12 @@ const SELECTED_TAIL_LINES: i64 = 10;
   trireme logs hello-5d9c7 -c main --previous
   trireme logs deploy/hello --all-pods -f
   trireme logs -l app=hello --all-containers --since 10m
+  trireme logs --match '^hello-' --tail 5
 
 With -f and several pods, logs of new pods and restarted containers follow, too.")]
 pub(crate) struct LogsArgs {
     /// POD, or TYPE/NAME of an object with pods
-    #[arg(required_unless_present = "selector", conflicts_with = "selector")]
+    #[arg(required_unless_present_any = ["selector", "pattern"], conflicts_with_all = ["selector", "pattern"])]
     target: Option<String>,
     /// The same as `--container`
     #[arg(hide = true, conflicts_with = "container")]
@@ -77,6 +78,9 @@ pub(crate) struct LogsArgs {
     /// Show the logs of all pods with these labels
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
+    /// Show the logs of all pods whose names match this regular expression
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<regex::Regex>,
     /// Start each line with the names of the pod and the container
     #[arg(long)]
     prefix: bool,
@@ -85,7 +89,11 @@ pub(crate) struct LogsArgs {
     ignore_errors: bool,
 }
 
-pub(crate) async fn run(args: LogsArgs, session: &Session) -> Result<()> {
+pub(crate) async fn run(mut args: LogsArgs, session: &Session) -> Result<()> {
+    if args.pattern.is_some() {
+        args.selector.get_or_insert_default();
+        args.prefix = true;
+    }
     if args.tail.is_some_and(|lines| lines < -1) {
         return Err(Failure::usage("--tail must be greater than or equal to -1").into());
     }
@@ -108,7 +116,8 @@ pub(crate) async fn run(args: LogsArgs, session: &Session) -> Result<()> {
                 return follow_all(&args, pods_kind, &selection, session).await;
             }
             let all = reference(pods_kind, &session.namespace, "");
-            let pods = resources.list(&all, &selection).await?;
+            let mut pods = resources.list(&all, &selection).await?;
+            pods.retain(|pod| args.wants(pod));
             if pods.is_empty() {
                 tell_none_found(&session.namespace);
             }
@@ -154,6 +163,11 @@ fn prefix(pod: &Object, container: &str) -> String {
 }
 
 impl LogsArgs {
+    /// Returns true if the name of a selected pod matches the pattern, or if there is no pattern.
+    fn wants(&self, pod: &Object) -> bool {
+        self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(pod.name()))
+    }
+
     /// Returns the containers whose logs are wanted.
     fn containers(&self, pod: &Object) -> Result<Vec<String>, Failure> {
         if self.all_containers {

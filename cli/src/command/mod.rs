@@ -23,11 +23,14 @@ pub(crate) mod diff;
 pub(crate) mod down;
 pub(crate) mod drain;
 pub(crate) mod edit;
+pub(crate) mod errors;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod explain;
 pub(crate) mod expose;
+pub(crate) mod gameday;
 pub(crate) mod get;
+pub(crate) mod history;
 pub(crate) mod image;
 pub(crate) mod install;
 pub(crate) mod kustomize;
@@ -51,6 +54,8 @@ pub(crate) mod taint;
 pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod tree;
+pub(crate) mod ui;
+pub(crate) mod undo;
 pub(crate) mod uninstall;
 pub(crate) mod up;
 pub(crate) mod version;
@@ -68,11 +73,12 @@ use crate::session::{ConnectArgs, Session};
 pub(crate) fn run(cli: Cli) -> Result<()> {
     match cli.command {
         Command::Shim(args) => return shim::run(&args),
-        Command::Server(args) => return server::run(*args),
-        Command::Agent(args) => return agent::run(*args),
+        Command::Server(args) => return server::run(*args, cli.from_file),
+        Command::Agent(args) => return agent::run(*args, cli.from_file),
         Command::Completion(args) => return completion::run(&args),
         Command::Kustomize(args) => return kustomize::run(&args),
         Command::Plugin(args) => return plugin::run(&args),
+        Command::Errors(args) => return errors::run(&args),
         Command::Options(_) => return options::run(),
         Command::Package(args) => return package::run(&args),
         Command::Config(args) => return config::run(args, &cli.connect),
@@ -99,7 +105,10 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
 async fn verb(cli: Cli) -> Result<()> {
     // These commands need no cluster, or connect in their own way.
     let command = match cli.command {
-        Command::Cluster(args) => match args.run_offline().await? {
+        Command::Cluster(args) => match args
+            .run_offline(cli.connect.namespace.as_deref().unwrap_or_default())
+            .await?
+        {
             Some(args) => Command::Cluster(args),
             None => return Ok(()),
         },
@@ -135,6 +144,7 @@ fn field_manager(command: &Command) -> &'static str {
         Command::Run(_) => "kubectl-run",
         Command::Set(_) => "kubectl-set",
         Command::Taint(_) => "kubectl-taint",
+        Command::Undo(_) => "trireme-undo",
         // `kubectl` names no manager for the others, so that servers take the name of the program.
         _ => APPLIER,
     }
@@ -158,6 +168,8 @@ async fn with_cluster(command: Command, connect: &ConnectArgs) -> Result<()> {
         Command::ApiVersions(_) => cluster_info::versions(&session).await,
         Command::ClusterInfo(args) => cluster_info::run(&args, &session).await,
         Command::Delete(args) => delete::run(args, &session).await,
+        Command::History(args) => history::run(args, &session).await,
+        Command::Undo(args) => undo::run(args, &session).await,
         Command::Edit(args) => edit::run(args, &session).await,
         Command::Scale(args) => scale::run(args, &session).await,
         Command::Rollout(args) => rollout::run(args, &session).await,
@@ -166,6 +178,7 @@ async fn with_cluster(command: Command, connect: &ConnectArgs) -> Result<()> {
         Command::Attach(args) => attach::run(args, &session).await,
         Command::PortForward(args) => port_forward::run(args, &session).await,
         Command::Proxy(args) => proxy::run(args, &session).await,
+        Command::Ui(args) => ui::run(args, &session).await,
         Command::Cp(args) => cp::run(args, &session).await,
         Command::Wait(args) => wait::run(args, &session).await,
         Command::Why(args) => why::run(args, &session).await,
@@ -184,6 +197,7 @@ async fn with_cluster(command: Command, connect: &ConnectArgs) -> Result<()> {
         Command::Explain(args) => explain::run(args, &session).await,
         Command::ApiResources(args) => api_resources::run(args, &session).await,
         Command::Cluster(args) => cluster::run(args, &session).await,
+        Command::Gameday(args) => gameday::run(args, &session).await,
         Command::Token(args) => token::run(args, &session).await,
         Command::Debug(args) => debug::run(args, &session).await,
         Command::Up(_)
@@ -199,6 +213,7 @@ async fn with_cluster(command: Command, connect: &ConnectArgs) -> Result<()> {
         | Command::Agent(_)
         | Command::Completion(_)
         | Command::Config(_)
+        | Command::Errors(_)
         | Command::Kustomize(_)
         | Command::Options(_)
         | Command::Package(_)

@@ -22,7 +22,7 @@ use crate::command::apply::{Applied, Applier, Outcome};
 use crate::definitions::check;
 use crate::exit::{Exit, Failure};
 use crate::input::manifest::{self, Document, FileArgs};
-use crate::limits::{PLANNED_NODES_SHOWN, SHOWN_VALUE_CHARS};
+use crate::limits::PLANNED_NODES_SHOWN;
 use crate::object::Object;
 use crate::outcomes::Outcomes;
 use crate::output::table::{Table, harmless};
@@ -190,10 +190,7 @@ fn change_of(outcome: Outcome) -> &'static str {
 
 fn to_json(planned: &[Planned], forecast: Option<&Forecast>) -> Value {
     let objects = planned.iter().map(|planned| {
-        let differences = planned
-            .differences
-            .iter()
-            .map(|difference| json!({"path": difference.path, "before": difference.before, "after": difference.after}));
+        let differences = planned.differences.iter().map(Difference::to_json);
         json!({
             "apiVersion": planned.object.api_version(),
             "kind": planned.object.kind(),
@@ -242,8 +239,7 @@ fn render(planned: &[Planned], forecast: Option<&Forecast>) -> String {
     for planned in planned {
         table.row([planned.name.as_str(), change_of(planned.outcome)]);
         for difference in &planned.differences {
-            let (before, after) = (value_text(&difference.before), value_text(&difference.after));
-            table.row([format!("  {}", difference.path), format!("{before} -> {after}")]);
+            table.row([format!("  {}", difference.path), difference.values_text()]);
         }
     }
     let mut text = table.render(true);
@@ -328,20 +324,6 @@ fn label(workload: &Workload) -> String {
     format!("{}{dot}{}/{}", workload.singular, workload.group, workload.key.name)
 }
 
-/// Returns a value in one line, without the quotes of a string.
-fn value_text(value: &Option<Value>) -> String {
-    let text = match value {
-        None => return "<none>".to_owned(),
-        Some(Value::String(text)) => text.clone(),
-        Some(other) => other.to_string(),
-    };
-    if text.chars().count() <= SHOWN_VALUE_CHARS {
-        return text;
-    }
-    let start: String = text.chars().take(SHOWN_VALUE_CHARS).collect();
-    format!("{start}...")
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
@@ -350,6 +332,7 @@ mod tests {
     use trireme_logic::object::ObjectKey;
 
     use super::*;
+    use crate::limits::SHOWN_VALUE_CHARS;
 
     fn workload(name: &str) -> Workload {
         Workload {

@@ -1,25 +1,24 @@
 //! `proxy` command: opens the Kubernetes API on a local port, with this user's credentials.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::{Component, Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use clap::Args;
 use http::{HeaderValue, Request, Response, StatusCode, header};
-use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::client::conn::http1::SendRequest;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use regex::Regex;
-use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixListener;
 
-use crate::exit::{Exit, Failure, without_number};
-use crate::http::{Body, Connector, body, live_server};
+use crate::exit::Failure;
+use crate::http::{Body, body};
 use crate::output::say;
+use crate::relay::{Relay, listen};
 use crate::session::Session;
 
 /// Flags of `proxy`.
@@ -78,22 +77,14 @@ pub(crate) struct ProxyArgs {
 /// State that all requests share.
 struct Proxy {
     args: ProxyArgs,
-    session: Session,
-    connector: Connector,
-    /// Connections that may be free.
-    idle: Mutex<Vec<(String, SendRequest<Body>)>>,
+    relay: Relay,
 }
-
-/// Maximum number of connections that are kept.
-const IDLE_MAX: usize = 32;
 
 pub(crate) async fn run(args: ProxyArgs, session: &Session) -> Result<()> {
     // Tell at once if no server can be reached.
     session.discovery().await?;
     let proxy = Arc::new(Proxy {
-        connector: Connector::to_cluster(session)?,
-        session: session.clone(),
-        idle: Mutex::default(),
+        relay: Relay::new(session)?,
         args,
     });
     if let Some(path) = &proxy.args.unix_socket {
@@ -101,19 +92,14 @@ pub(crate) async fn run(args: ProxyArgs, session: &Session) -> Result<()> {
         say(format!("Starting to serve on {}", path.display()))?;
         loop {
             let (stream, _) = listener.accept().await?;
-            tokio::spawn(serve(stream, Arc::clone(&proxy)));
+            tokio::spawn(serve(stream, Ipv4Addr::LOCALHOST.into(), Arc::clone(&proxy)));
         }
     }
-    let (address, port) = (proxy.args.address, proxy.args.port);
-    let listener = TcpListener::bind((address, port)).await.map_err(|error| {
-        let error = error.to_string();
-        let message = format!("cannot listen on {address}, port {port}: {}", without_number(&error));
-        Failure::new(Exit::Local, message).help("choose another port with --port; 0 takes any free one")
-    })?;
+    let listener = listen(proxy.args.address, proxy.args.port).await?;
     say(format!("Starting to serve on {}", listener.local_addr()?))?;
     loop {
-        let (stream, _) = listener.accept().await?;
-        tokio::spawn(serve(stream, Arc::clone(&proxy)));
+        let (stream, client) = listener.accept().await?;
+        tokio::spawn(serve(stream, client.ip(), Arc::clone(&proxy)));
     }
 }
 
@@ -127,10 +113,10 @@ fn unix_listener(path: &Path) -> std::io::Result<UnixListener> {
     Ok(listener)
 }
 
-async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, proxy: Arc<Proxy>) {
+async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, client: IpAddr, proxy: Arc<Proxy>) {
     let respond = service_fn(move |request| {
         let proxy = Arc::clone(&proxy);
-        async move { Ok::<_, std::convert::Infallible>(proxy.respond(request).await) }
+        async move { Ok::<_, std::convert::Infallible>(proxy.respond(request, client).await) }
     });
     let connection = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), respond);
     // A client that closes its connection early is no error.
@@ -144,7 +130,7 @@ fn plain(status: StatusCode, text: &str) -> Response<Body> {
 }
 
 impl Proxy {
-    async fn respond(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn respond(&self, mut request: Request<Incoming>, client: IpAddr) -> Response<Body> {
         let path = request.uri().path().to_owned();
         let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
         if !self.args.disable_filter
@@ -160,72 +146,14 @@ impl Proxy {
         let Some(path) = self.args.api_path(&path) else {
             return plain(StatusCode::NOT_FOUND, "404 page not found\n");
         };
-        match self.forward(request, &path).await {
+        // Without this header, the server would take a browser's request for one of another site.
+        if let Ok(client) = HeaderValue::try_from(client.to_string()) {
+            request.headers_mut().append("x-forwarded-for", client);
+        }
+        match self.relay.forward(request, &path).await {
             Ok(response) => response,
             Err(error) => plain(StatusCode::BAD_GATEWAY, &format!("{}\n", Failure::of(&error).message)),
         }
-    }
-
-    /// Sends a request to the API server. An upgraded connection, such as a WebSocket, is passed on as it is.
-    async fn forward(&self, mut request: Request<Incoming>, path: &str) -> Result<Response<Body>> {
-        let is_upgrade = request.headers().contains_key(header::UPGRADE);
-        let client = is_upgrade.then(|| hyper::upgrade::on(&mut request));
-        let query = request
-            .uri()
-            .query()
-            .map_or_else(String::new, |query| format!("?{query}"));
-        *request.uri_mut() = format!("{path}{query}").parse()?;
-        let mut request = request.map(BodyExt::boxed);
-        let (address, mut sender) = match self.idle().filter(|_| !is_upgrade) {
-            Some(idle) => idle,
-            None => self.connect().await?,
-        };
-        request
-            .headers_mut()
-            .insert(header::HOST, HeaderValue::from_str(&address)?);
-        let config = self.session.client.connection().config();
-        config.request_headers().add_to(request.headers_mut());
-        let mut response = match sender.try_send_request(request).await {
-            Ok(response) => response,
-            // The server had closed the connection, so the request was not sent.
-            Err(mut error) => match error.take_message() {
-                Some(request) => {
-                    sender = self.connect().await?.1;
-                    sender.send_request(request).await?
-                }
-                None => return Err(error.into_error().into()),
-            },
-        };
-        if let Some(client) = client.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
-            let server = hyper::upgrade::on(&mut response);
-            tokio::spawn(async move {
-                if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
-                    let _ = copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(server)).await;
-                }
-                drop(sender);
-            });
-        } else {
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-            idle.push((address, sender));
-        }
-        Ok(response.map(BodyExt::boxed))
-    }
-
-    async fn connect(&self) -> Result<(String, SendRequest<Body>)> {
-        let address = live_server(&self.session).await?;
-        let sender = self.connector.connect(&address, true).await?;
-        Ok((address, sender))
-    }
-
-    /// Takes a connection whose last response is complete.
-    fn idle(&self) -> Option<(String, SendRequest<Body>)> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.retain(|(_, sender)| !sender.is_closed());
-        let position = idle.iter().position(|(_, sender)| sender.is_ready())?;
-        let taken = idle.swap_remove(position);
-        // Connections in use also live without a sender, until their response was read.
-        idle.truncate(IDLE_MAX);
-        Some(taken)
     }
 }
 

@@ -18,7 +18,7 @@ use crate::input::pairs;
 use crate::object::Object;
 use crate::outcomes::Outcomes;
 use crate::output::say;
-use crate::pod_stream::{attach, feed, wanted_streams};
+use crate::pod_stream::{attach, feed, or_log, wanted_streams};
 use crate::resolve::Discovery;
 use crate::session::Session;
 use crate::write_args::DryRun;
@@ -227,9 +227,9 @@ async fn connect(pod: &Object, args: &RunArgs, discovery: &Discovery, session: &
         if !args.quiet {
             eprintln!("If you don't see a command prompt, try pressing enter.");
         }
-        is_shown = attach(session, pod, &args.name, streams).await?.is_some();
+        is_shown = or_log(attach(session, pod, &args.name, streams).await, pod)?.is_some();
     } else if args.stdin && is_running {
-        feed(session, pod, &args.name).await?;
+        or_log(feed(session, pod, &args.name).await, pod)?;
     }
     if !is_shown {
         // The log also has what the container printed before this program was connected.

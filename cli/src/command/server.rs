@@ -7,19 +7,24 @@ use std::time::Duration;
 
 use anyhow::{Context, Error, Result};
 use clap::Args;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use trireme_client::Kubeconfig;
 use trireme_client::token::Token;
-use trireme_control_plane::limits::{DEFAULT_TOLERATION_SECONDS, LOOP_EVENTS_PER_SECOND};
+use trireme_control_plane::limits::LOOP_EVENTS_PER_SECOND;
 use trireme_control_plane::server::ServerIdentity;
+use trireme_control_plane::settings::{ClusterSettings, Setting};
 use trireme_control_plane::{
-    AuditPolicy, AuthenticationConfig, AuthenticationSettings, ControllerSelection, EtcdListen, LeaderSettings,
-    NetworkSettings, Retention, ServerConfig, ServerError, Start, TokenReviewVersion, TokenWebhookConfig,
-    UnknownController,
+    AuditPolicy, AuthenticationConfig, AuthenticationSettings, EtcdListen, LeaderSettings, NetworkSettings,
+    ServerConfig, ServerError, Start, TokenReviewVersion, TokenWebhookConfig,
 };
 
+use crate::config_file::flags::FileFlags;
+use crate::error_id::ErrorId;
 use crate::exit::{Exit, Failure};
-use crate::{config_file, duration, limits, notify};
+use crate::launch::{Launch, Probe};
+use crate::otlp::{self, Collector};
+use crate::{config_file, duration, notify};
 
 /// Flags of `server`.
 #[derive(Debug, Args)]
@@ -29,7 +34,10 @@ use crate::{config_file, duration, limits, notify};
   trireme server --join 10.0.0.1:6443 --token TOKEN --name oar-4 --replace oar-2
 
 A server with an existing data directory continues with its data. --cluster-init, --join and --token are
-needed only at the first start. Create tokens with `trireme token create --role server`.")]
+needed only at the first start. Create tokens with `trireme token create --role server`.
+
+Settings of the cluster are stored once, and count for all servers; change them with `trireme cluster settings`. SIGHUP reloads the
+configuration file.")]
 pub(crate) struct ServerArgs {
     /// File with values for these flags; empty for none (default: /etc/trireme/config.yaml, if it exists)
     #[arg(long, env = config_file::PATH_VARIABLE, value_name = "FILE")]
@@ -70,21 +78,18 @@ pub(crate) struct ServerArgs {
     /// Additional name or address for the certificate; repeatable; without it, a restart keeps the known ones
     #[arg(long, value_name = "NAME")]
     tls_san: Vec<String>,
-    /// Keep the history of at least this long, for paged lists and for watches that reconnect
-    #[arg(long, default_value = "5m", value_name = "DURATION", value_parser = parse_history_age)]
-    history_min_age: Duration,
-    /// Keep at least this many revisions in the history
-    #[arg(long, default_value_t = Retention::default().min_revisions, value_name = "COUNT",
-        value_parser = clap::value_parser!(i64).range(0..))]
-    history_min_revisions: i64,
-    /// Keep pods for this long on a node that is not ready, unless their tolerations say otherwise; use the same value
-    /// on every server
-    #[arg(long, default_value_t = DEFAULT_TOLERATION_SECONDS, value_name = "SECONDS",
-        value_parser = clap::value_parser!(i64).range(0..))]
-    default_toleration_seconds: i64,
-    /// Controllers to run, such as `*,-job-controller` for all but one; use the same value on every server
-    #[arg(long, default_value = "*", value_name = "LIST", value_parser = parse_controllers)]
-    controllers: ControllerSelection,
+    /// Setting of the cluster: keep the history of at least this long, for `undo`, paged lists and watches (default: 5m)
+    #[arg(long, value_name = "DURATION")]
+    history_min_age: Option<String>,
+    /// Setting of the cluster: keep at least this many revisions in the history (default: 100000)
+    #[arg(long, value_name = "COUNT")]
+    history_min_revisions: Option<String>,
+    /// Setting of the cluster: keep pods for this long on a node that is not ready, unless their tolerations say otherwise
+    #[arg(long, value_name = "SECONDS")]
+    default_toleration_seconds: Option<String>,
+    /// Setting of the cluster: controllers to run, such as `*,-job-controller` for all but one (default: all)
+    #[arg(long, value_name = "LIST")]
+    controllers: Option<String>,
     /// Record at most this many events per second about what scheduler and controllers do
     #[arg(long, env = "TRIREME_EVENT_QPS", default_value_t = LOOP_EVENTS_PER_SECOND, value_name = "COUNT")]
     event_qps: u32,
@@ -119,6 +124,16 @@ pub(crate) struct ServerArgs {
     /// Log every API request when it ends: identifier, user, resource, status code and duration
     #[arg(long, env = "TRIREME_ACCESS_LOG", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) access_log: bool,
+    /// URL of an OpenTelemetry collector that receives traces by OTLP over HTTP, such as `http://collector:4318`
+    #[arg(long, env = "TRIREME_OTLP_ENDPOINT", value_name = "URL", value_parser = Collector::parse)]
+    otlp_endpoint: Option<Collector>,
+    /// Send traces of this many in a million requests, besides those that ask for it with the header `traceparent`
+    #[arg(long, env = "TRIREME_TRACES_PER_MILLION", default_value_t = 1_000, value_name = "COUNT",
+        value_parser = clap::value_parser!(u32).range(..=1_000_000))]
+    traces_per_million: u32,
+    /// Do not start before this time, in milliseconds since 1970; a server sets it when a drill kills it
+    #[arg(long, env = trireme_control_plane::DOWN_UNTIL_VARIABLE, hide = true, value_name = "MS")]
+    down_until_ms: Option<i64>,
     /// Period of the leader's heartbeats
     #[arg(long, hide = true, value_name = "MS")]
     heartbeat_period_ms: Option<u64>,
@@ -164,6 +179,7 @@ impl ServerArgs {
     pub(crate) fn config(self) -> Result<ServerConfig, Failure> {
         let (start, network) = (self.start()?, self.network()?);
         let (audit_policy, authentication) = (self.audit_policy()?, self.authentication()?);
+        let settings = self.settings()?;
         let advertise_host = match self.advertise_address {
             Some(host) => host,
             None if !self.listen.ip().is_unspecified() => self.listen.ip().to_string(),
@@ -183,18 +199,16 @@ impl ServerArgs {
             advertise_host,
             subject_alt_names: self.tls_san,
             timings: Default::default(),
-            retention: Retention {
-                min_age: self.history_min_age,
-                min_revisions: self.history_min_revisions,
-            },
-            default_toleration_seconds: self.default_toleration_seconds,
+            settings,
+            recent_log: crate::logging::RECENT.clone(),
             leader: LeaderSettings {
-                controllers: self.controllers,
                 events_per_second: self.event_qps,
             },
             network,
-            audit_policy,
+            audit_policy: watch::Sender::new(audit_policy),
             authentication,
+            explain_connection: Some(super::debug::explain_connection),
+            switcher: Default::default(),
             #[cfg(feature = "faults")]
             faults: self.faults.options(),
         };
@@ -203,6 +217,23 @@ impl ServerArgs {
         timings.election_timeout_min_ms = self.election_timeout_min_ms.unwrap_or(timings.election_timeout_min_ms);
         timings.election_timeout_max_ms = self.election_timeout_max_ms.unwrap_or(timings.election_timeout_max_ms);
         Ok(config)
+    }
+
+    /// Checks the flags that are settings of the cluster.
+    fn settings(&self) -> Result<ClusterSettings, Failure> {
+        let mut settings = ClusterSettings::default();
+        for setting in Setting::ALL {
+            let given = match setting {
+                Setting::Controllers => &self.controllers,
+                Setting::DefaultTolerationSeconds => &self.default_toleration_seconds,
+                Setting::HistoryMinAge => &self.history_min_age,
+                Setting::HistoryMinRevisions => &self.history_min_revisions,
+            };
+            if let Some(value) = given {
+                set_setting(&mut settings, setting, value)?;
+            }
+        }
+        Ok(settings)
     }
 
     /// Checks the network settings of a new cluster.
@@ -279,23 +310,18 @@ fn unusable(path: &Path, why: &dyn std::fmt::Display) -> Failure {
     Failure::usage(format!("the file {} cannot be used: {why}", path.display()))
 }
 
-/// Parses the minimum age of the history. Paged lists and watches that reconnect need it.
-fn parse_history_age(text: &str) -> Result<Duration, String> {
-    let age = duration::parse(text)?;
-    if age < limits::HISTORY_AGE_MIN {
-        return Err(format!(
-            "a history of less than {} s is too short for paged lists; pass a longer time",
-            limits::HISTORY_AGE_MIN.as_secs()
-        ));
-    }
-    Ok(age)
+/// Sets a setting of the cluster. A duration has the syntax of the command line, which also knows days.
+pub(crate) fn set_setting(settings: &mut ClusterSettings, setting: Setting, value: &str) -> Result<(), Failure> {
+    let age = duration::parse(value)
+        .ok()
+        .filter(|_| setting == Setting::HistoryMinAge);
+    let value = age.map_or_else(|| value.to_owned(), |age| format!("{}s", age.as_secs()));
+    settings
+        .set(setting, &value)
+        .map_err(|error| Failure::usage(error.to_string()))
 }
 
 fn parse_review_version(text: &str) -> Result<TokenReviewVersion, String> {
-    text.parse()
-}
-
-fn parse_controllers(text: &str) -> Result<ControllerSelection, UnknownController> {
     text.parse()
 }
 
@@ -332,7 +358,7 @@ pub(crate) fn identity_in(data_dir: &Path) -> Option<ServerIdentity> {
 
 /// Returns the address that the server in this directory has announced. Only an explicit flag changes it, because a
 /// detected address may belong to another interface each time.
-fn known_host(data_dir: &Path) -> Option<String> {
+pub(crate) fn known_host(data_dir: &Path) -> Option<String> {
     let identity = identity_in(data_dir)?;
     let (host, _) = identity.api_address.rsplit_once(':')?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -352,9 +378,18 @@ fn own_address(peer: Option<&str>) -> IpAddr {
 }
 
 /// Runs the server until a signal stops it.
-pub(crate) fn run(args: ServerArgs) -> Result<()> {
-    let config = args.config()?;
+pub(crate) fn run(args: ServerArgs, from_file: FileFlags) -> Result<()> {
+    let (collector, traces_per_million) = (args.otlp_endpoint.clone(), args.traces_per_million);
+    let down_time = down_time(args.down_until_ms, jiff::Timestamp::now());
+    let mut config = args.config()?;
+    let launch = Launch::begin(&config.data_dir, Probe::Server(config.listen))?;
+    config.switcher = launch.switcher();
+    if launch.is_restart() && identity_in(&config.data_dir).is_some() {
+        // The token of the first start names a certificate authority that may have been replaced since.
+        config.start = Start::Resume;
+    }
     crate::open_files::raise_limit();
+    crate::reload::on_signal(from_file, Some(config.audit_policy.clone())).context("cannot listen for signals")?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -362,11 +397,23 @@ pub(crate) fn run(args: ServerArgs) -> Result<()> {
     runtime.block_on(async {
         let shutdown = CancellationToken::new();
         stop_on_signal(&shutdown)?;
+        if !down_time.is_zero() && tokio::time::timeout(down_time, shutdown.cancelled()).await.is_ok() {
+            return Ok(());
+        }
+        if let Some(collector) = collector {
+            otlp::start(collector, traces_per_million, config.name.clone())?;
+        }
         notify::follow_server(config.listen, config.data_dir.clone(), shutdown.clone());
-        trireme_control_plane::run_server(config, shutdown)
-            .await
-            .map_err(explain)
+        // The server cancels its token when it ends, also for an upgrade. systemd must not learn of that.
+        let server = trireme_control_plane::run_server(config, shutdown.child_token());
+        launch.run(&shutdown, async { server.await.map_err(explain) }).await
     })
+}
+
+/// Returns the time for which a server stays down after a drill has killed it. A wrong clock cannot prolong it.
+fn down_time(until_ms: Option<i64>, now: jiff::Timestamp) -> Duration {
+    let left_ms = until_ms.unwrap_or_default().saturating_sub(now.as_millisecond());
+    Duration::from_millis(u64::try_from(left_ms).unwrap_or_default()).min(trireme_control_plane::limits::DRILL_MAX)
 }
 
 /// Cancels the token on the first SIGTERM or SIGINT.
@@ -404,6 +451,7 @@ fn explain(error: ServerError) -> Error {
             .help("omit --etcd-insecure and give clients the administrator's certificate, or listen on 127.0.0.1")
             .into(),
         ServerError::Listen(_) => Failure::new(Exit::Local, message)
+            .id(ErrorId::PortInUse)
             .help("choose others with --listen, --peer-listen and --etcd-listen")
             .into(),
         other => Error::new(other),
@@ -415,10 +463,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_killed_server_stays_down_for_a_limited_time() {
+        let now = jiff::Timestamp::from_second(100).expect("a time");
+        for (until_ms, seconds) in [(None, 0), (Some(90_000), 0), (Some(105_000), 5), (Some(i64::MAX), 30)] {
+            assert_eq!(down_time(until_ms, now), Duration::from_secs(seconds));
+        }
+    }
+
+    #[test]
     fn the_history_has_a_least_age() {
-        assert_eq!(parse_history_age("5m"), Ok(Duration::from_secs(300)));
-        assert_eq!(parse_history_age("10"), Ok(limits::HISTORY_AGE_MIN));
-        assert!(parse_history_age("9s").is_err_and(|why| why.contains("paged lists")));
-        assert!(parse_history_age("soon").is_err_and(|why| why.contains("is not a duration")));
+        let age = |value: &str| {
+            let mut settings = ClusterSettings::default();
+            set_setting(&mut settings, Setting::HistoryMinAge, value).map(|()| settings.value(Setting::HistoryMinAge))
+        };
+        assert_eq!(age("1d"), Ok("24h".to_owned()));
+        assert_eq!(age("10"), Ok("10s".to_owned()));
+        assert!(age("9s").is_err_and(|why| why.message.contains("paged lists")));
+        assert!(age("soon").is_err_and(|why| why.message.contains("must be a duration")));
     }
 }

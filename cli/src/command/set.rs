@@ -254,7 +254,7 @@ pub(crate) async fn run(args: SetArgs, session: &Session) -> Result<()> {
     }
 }
 
-/// What a form of `set` says about an object that is as it should be, as in `kubectl`.
+/// Output of a form of `set` for an object that needs no change, as in `kubectl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Unchanged {
     /// The same as about others.

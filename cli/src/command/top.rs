@@ -1,5 +1,8 @@
 //! `top` command: shows the CPU and memory that pods and nodes use, in tables like those of `kubectl`.
 
+mod requests;
+mod volumes;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -12,6 +15,7 @@ use trireme_proto::api::meta::v1::Quantity;
 use trireme_proto::api::metrics::v1beta1::{NodeMetrics, PodMetrics};
 use trireme_proto::quantity::Amount;
 
+use crate::error_id::ErrorId;
 use crate::exit::{Exit, Failure};
 use crate::output::table::Table;
 use crate::output::{print, tell_none_found};
@@ -29,7 +33,9 @@ const UNKNOWN: &str = "<unknown>";
   trireme top pods
   trireme top pods -A --sort-by memory
   trireme top pods -l app=hello --containers
-  trireme top nodes")]
+  trireme top nodes
+  trireme top nodes --requests
+  trireme top volumes -A")]
 pub(crate) struct TopArgs {
     #[command(subcommand)]
     of: Of,
@@ -43,6 +49,9 @@ enum Of {
     /// Show what nodes use
     #[command(visible_alias = "node", alias = "no")]
     Nodes(NodeArgs),
+    /// Show how full the volumes of claims are
+    #[command(visible_alias = "volume", alias = "pvc")]
+    Volumes(volumes::VolumeArgs),
 }
 
 #[derive(Debug, Args)]
@@ -73,6 +82,9 @@ struct NodeArgs {
     /// Compare with the whole capacity, not with what pods may use
     #[arg(long)]
     show_capacity: bool,
+    /// Also show the requests and limits of the nodes' pods
+    #[arg(long, conflicts_with_all = ["show_capacity", "sort_by"])]
+    requests: bool,
     #[command(flatten)]
     labels: LabelSelectorArgs,
     #[command(flatten)]
@@ -109,7 +121,9 @@ type Row = (Vec<String>, Usage);
 pub(crate) async fn run(args: TopArgs, session: &Session) -> Result<()> {
     match args.of {
         Of::Pods(args) => pods(args, session).await,
+        Of::Nodes(args) if args.requests => requests::run(&args, session).await,
         Of::Nodes(args) => nodes(args, session).await,
+        Of::Volumes(args) => volumes::run(&args, session).await,
     }
 }
 
@@ -133,7 +147,9 @@ async fn pods(args: PodArgs, session: &Session) -> Result<()> {
 }
 
 fn not_yet(help: &str) -> Failure {
-    Failure::new(Exit::Other, "metrics not available yet").help(help)
+    Failure::new(Exit::Other, "metrics not available yet")
+        .id(ErrorId::NoMetrics)
+        .help(help)
 }
 
 fn pods_table(args: &PodArgs, pods: &[PodMetrics]) -> Table {
@@ -359,6 +375,7 @@ mod tests {
         let args = NodeArgs {
             node: None,
             show_capacity: false,
+            requests: false,
             labels: LabelSelectorArgs::default(),
             shown: ShownArgs::default(),
         };

@@ -1,15 +1,13 @@
 //! `tree` command: shows an object with everything that it created, and with the objects that it works with.
 
-mod relations;
-
 use std::collections::HashSet;
 
 use anyhow::Result;
 use clap::Args;
 use futures::future::join_all;
+use trireme_logic::diagnosis::relations::{Relation, is_owned_by, relation, used_names};
 use trireme_proto::v1::{ApiResource, Column, Item, View};
 
-use self::relations::{Relation, is_owned_by, relation, used_names};
 use crate::exit::{Exit, Failure};
 use crate::object::Object;
 use crate::output::print;
@@ -149,13 +147,15 @@ impl<'a> Tree<'a> {
         let others = known.things.iter();
         let owned = others
             .clone()
-            .filter(|other| is_owned_by(&other.object, &parent.object));
+            .filter(|other| is_owned_by(other.object.value(), parent.object.value()));
         let mut below: Vec<&'a Thing> = owned.collect();
-        below.extend(others.filter(|other| match relation(&parent.object, &other.object) {
-            None => false,
-            Some(Relation::Enters) => true,
-            Some(Relation::Works) => is_root,
-        }));
+        below.extend(
+            others.filter(|other| match relation(parent.object.value(), other.object.value()) {
+                None => false,
+                Some(Relation::Enters) => true,
+                Some(Relation::Works) => is_root,
+            }),
+        );
         below.retain(|thing| self.shown.insert(thing.object.uid()));
         let missing = if is_root {
             self.missing(&parent.object)
@@ -187,7 +187,7 @@ impl<'a> Tree<'a> {
                 .iter()
                 .any(|thing| thing.object.kind() == kind && thing.object.name() == name)
         };
-        let used = used_names(parent).into_iter();
+        let used = used_names(parent.value()).into_iter();
         used.filter(|(kind, name)| self.known.kinds.contains(*kind) && !exists(kind, name))
             .map(|(kind, name)| format!("{}/{name}", kind.to_lowercase()))
             .collect()

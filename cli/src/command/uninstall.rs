@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use trireme_node_agent::{AgentConfig, mounts_below};
+use trireme_node_agent::{AgentConfig, LOGIND_CONFIGURATION, mounts_below};
 use trireme_proto::v1::{Member, StatusResponse};
 
 use crate::args;
@@ -91,6 +91,13 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
         }
         stop(one, &progress).await?;
     }
+    // Only now, because an agent that has only settings can name the directory of the server.
+    for one in found
+        .iter()
+        .filter(|one| one.agent.is_none() || !one.installed.has_run())
+    {
+        require_unused(&one.installed.data_dir)?;
+    }
     for path in &contents.deleted {
         delete_data(path).with_context(|| format!("cannot delete {}", path.display()))?;
     }
@@ -138,7 +145,7 @@ fn find(file: &ConfigFile, daemon: Daemon) -> Result<Found> {
     Ok(Found { installed, agent })
 }
 
-/// Stops a daemon, and the pods of an agent. Fails if something still uses the data.
+/// Stops a daemon, and the pods of an agent.
 async fn stop(found: &Found, progress: &Progress) -> Result<()> {
     let service = found.installed.daemon.service();
     let has_unit = [UNITS, PACKAGED_UNITS]
@@ -148,13 +155,18 @@ async fn stop(found: &Found, progress: &Progress) -> Result<()> {
         service::systemctl(&["disable", "--now", "--quiet", service]).await?;
         progress.step(format!("{service} has stopped"));
     }
-    let data_dir = &found.installed.data_dir;
     if let Some(config) = found.agent.as_ref().filter(|_| found.installed.has_run()) {
         trireme_node_agent::teardown(config)
             .await
             .context("the pods of this machine may still run, so nothing was deleted")?;
         progress.step("the pods of this machine have ended");
-    } else if let Some(user) = machine::user_of(data_dir) {
+    }
+    Ok(())
+}
+
+/// Fails if a process has a file in the directory open.
+fn require_unused(data_dir: &Path) -> Result<()> {
+    if let Some(user) = machine::user_of(data_dir) {
         let message = format!("{user} uses {}, so nothing was deleted", data_dir.display());
         return Err(Failure::new(Exit::Local, message)
             .help("stop it, and run the command again")
@@ -188,6 +200,9 @@ async fn remove_files(installed: &[Installed]) -> Result<()> {
     for one in installed {
         target.remove(&format!("{UNITS}/{}.service", one.daemon.service()))?;
         target.remove(one.daemon.first_start_file())?;
+        if one.daemon == Daemon::Agent {
+            target.remove(LOGIND_CONFIGURATION)?;
+        }
         config = match config {
             Some(config) => edit::remove(&config, one.daemon)?,
             None => None,

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use trireme_logic::diagnosis::{Answer, why, why_unknown};
+use trireme_logic::diagnosis::{Explanation, why, why_unknown};
 use trireme_logic::facts::endpoint_slices::SERVICE_NAME;
 use trireme_logic::kinds;
 use trireme_logic::object::Object as AnyObject;
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: WhyArgs, session: &Session) -> Result<()> {
 /// An object's state with its cause.
 #[derive(Debug)]
 pub(crate) struct Explained {
-    answer: Answer,
+    answer: Explanation,
     /// The last line of the log that the answer names.
     log_line: Option<String>,
     /// The object and those around it.
@@ -193,7 +193,7 @@ async fn read_events(reader: &mut WorldReader, object: &Object) -> Result<()> {
     reader.read_if_allowed::<Event>(namespace, &events).await
 }
 
-fn render(title: &str, answer: &Answer, log_line: Option<&str>) -> String {
+fn render(title: &str, answer: &Explanation, log_line: Option<&str>) -> String {
     let mut text = format!("{title} {}\n", harmless(answer.summary.clone()));
     let mut line = |fact: &str| text.push_str(&format!("  {}\n", harmless(fact.to_owned())));
     answer.facts.iter().for_each(|fact| line(fact));
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn an_answer_is_a_sentence_with_facts() {
-        let answer = Answer {
+        let answer = Explanation {
             summary: "is not ready: container main crashes again and again: it ended with exit code 1".into(),
             facts: vec!["restarted 5 times".into()],
             log: Some(LogSource {
@@ -224,6 +224,7 @@ mod tests {
                 is_previous: true,
             }),
             help: "trireme logs web -c main --previous".into(),
+            funnel: None,
         };
         expect![[r#"
             pod/web is not ready: container main crashes again and again: it ended with exit code 1

@@ -236,7 +236,7 @@ fn of_argument(line: &Line<'_>, last: &str) -> Last {
         (
             [
                 "get" | "describe" | "delete" | "edit" | "label" | "annotate" | "patch" | "scale" | "autoscale"
-                | "expose" | "wait" | "why" | "tree",
+                | "expose" | "wait" | "why" | "tree" | "history" | "undo",
             ]
             | ["rollout" | "set", _]
             | ["apply", _],

@@ -1,4 +1,4 @@
-//! Reads candidates from the cluster and the kubeconfig file. What cannot be read in time is not completed.
+//! Reads candidates from the cluster and the kubeconfig file. A read that times out gives no candidates.
 
 use anyhow::Result;
 use trireme_proto::v1::{ApiResource, View};

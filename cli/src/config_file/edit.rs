@@ -11,7 +11,7 @@ use crate::exit::{Exit, Failure};
 /// First lines of a new file.
 const HEADING: &str =
     "# Settings of Trireme on this machine. The keys are the flags of `trireme server` and `trireme agent`.
-# After a change, run `trireme install check`, and restart the service.
+# After a change, run `trireme config check`, and reload or restart the service as it says.
 ";
 
 /// Sets some settings of a daemon. All others, and the comments, stay.

@@ -1,5 +1,6 @@
 //! Makes a command line of the settings in the configuration file.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -8,10 +9,14 @@ use serde_json::Value;
 
 use super::{ConfigFile, DEFAULT_PATH, Daemon, FOUNDING, PATH_VARIABLE, Settings};
 use crate::args::{self, Cli};
+use crate::error_id::ErrorId;
 use crate::exit::{Exit, Failure};
 use crate::resolve::distance;
 use crate::session::ConnectArgs;
 use crate::words::Line;
+
+/// Values that the file has added to a command line, by the names of their flags.
+pub(crate) type FileFlags = BTreeMap<String, Vec<String>>;
 
 /// A command line with the settings of the file.
 #[derive(Debug)]
@@ -22,6 +27,22 @@ pub(crate) struct Completed {
 }
 
 impl Completed {
+    /// Returns the settings of the file that no flag and no environment variable overrules.
+    pub(crate) fn file_flags(&self) -> FileFlags {
+        let mut flags = FileFlags::new();
+        let Some((_, _, keys)) = &self.source else {
+            return flags;
+        };
+        let words = self.words.iter().filter_map(|word| word.to_str()?.strip_prefix("--"));
+        for word in words {
+            let (key, value) = word.split_once('=').unwrap_or((word, ""));
+            if keys.iter().any(|known| known == key) {
+                flags.entry(key.to_owned()).or_default().push(value.to_owned());
+            }
+        }
+        flags
+    }
+
     /// Names the file in an error of clap, if a setting of the file has caused it.
     pub(crate) fn blame(&self, error: &clap::Error) -> Option<Failure> {
         let (path, daemon, keys) = self.source.as_ref()?;
@@ -31,7 +52,11 @@ impl Completed {
             "correct `{key}` in the section `{}`, or overrule it with a flag",
             daemon.name()
         );
-        Some(Failure::new(Exit::Invalid, format!("{}: {message}", path.display())).help(help))
+        Some(
+            Failure::new(Exit::Invalid, format!("{}: {message}", path.display()))
+                .id(ErrorId::ConfigInvalid)
+                .help(help),
+        )
     }
 }
 
@@ -78,13 +103,18 @@ pub(crate) fn complete(mut words: Vec<OsString>, typed: &[OsString]) -> Result<C
 
 /// Reads the flags of a daemon from settings alone, without the command line and the file. Checks them as at a start.
 pub(crate) fn parse_alone(settings: &Settings, daemon: Daemon) -> Result<args::Command, Failure> {
+    parse_with_log(settings, daemon).map(|cli| cli.command)
+}
+
+/// Like [`parse_alone`], but also returns the flags that every command has.
+pub(crate) fn parse_with_log(settings: &Settings, daemon: Daemon) -> Result<Cli, Failure> {
     let mut root = Cli::command();
     root.build();
     let (added, _) = words_of(settings, &root, daemon, |_| false)?;
     let words = ["trireme", daemon.name()].map(OsString::from).into_iter().chain(added);
-    Cli::try_parse_from(words).map(|cli| cli.command).map_err(|error| {
+    Cli::try_parse_from(words).map_err(|error| {
         let message = message_of(&error).unwrap_or_else(|| error.to_string());
-        Failure::new(Exit::Invalid, message)
+        Failure::new(Exit::Invalid, message).id(ErrorId::ConfigInvalid)
     })
 }
 
@@ -156,7 +186,7 @@ fn unknown(key: &str, known: &[(&str, &Arg)]) -> Failure {
         .iter()
         .filter(|(name, flag)| !flag.is_hide_set() && !FOUNDING.contains(name));
     let nearest = shown.map(|(name, _)| (distance(key, name), *name)).min();
-    let failure = Failure::new(Exit::Invalid, format!("unknown setting {key:?}"));
+    let failure = Failure::new(Exit::Invalid, format!("unknown setting {key:?}")).id(ErrorId::ConfigInvalid);
     match nearest {
         Some((_, name)) => failure.help(format!("did you mean `{name}`?")),
         None => failure,
@@ -164,7 +194,7 @@ fn unknown(key: &str, known: &[(&str, &Arg)]) -> Failure {
 }
 
 fn words_for(key: &str, value: &Value, flag: &Arg) -> Result<Vec<OsString>, Failure> {
-    let invalid = |what: &str| Failure::new(Exit::Invalid, format!("`{key}` {what}"));
+    let invalid = |what: &str| Failure::new(Exit::Invalid, format!("`{key}` {what}")).id(ErrorId::ConfigInvalid);
     if !flag.get_action().takes_values() {
         return match value {
             Value::Bool(true) => Ok(vec![format!("--{key}").into()]),
@@ -285,6 +315,11 @@ mod tests {
             "--data-dir=/srv --etcd-listen=127.0.0.1:2379"
         );
         assert_eq!(added("trireme agent"), "--name=b");
+        let from_file = completed("trireme server --name c").file_flags();
+        assert_eq!(
+            Vec::from_iter(from_file.keys()),
+            ["data-dir", "etcd-insecure", "etcd-listen"]
+        );
         assert_eq!(added("trireme server --help"), "", "help needs no file");
         assert_eq!(added("trireme get pods"), "");
     }

@@ -20,6 +20,7 @@ use clap::ValueEnum;
 use serde_json::{Map, Value};
 use trireme_proto::yaml;
 
+use crate::error_id::ErrorId;
 use crate::exit::{Exit, Failure};
 use crate::limits;
 
@@ -90,7 +91,7 @@ impl ConfigFile {
 
     /// Parses the file. Checks the sections, but not their settings.
     pub(crate) fn parse(text: &str) -> Result<Self, Failure> {
-        let invalid = |message: String| Failure::new(Exit::Invalid, message);
+        let invalid = |message: String| Failure::new(Exit::Invalid, message).id(ErrorId::ConfigInvalid);
         // The file is for people, who write `name: no` for a machine in Norway.
         let documents = yaml::read_with_two_booleans(text, &limits::CONFIG_FILE_BOUNDS)
             .map_err(|error| invalid(error.to_string()))?;

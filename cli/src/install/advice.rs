@@ -31,10 +31,10 @@ On each further node, within 24 hours:
 
   trireme install agent --join {servers} --token {node_token}
 
-To use the cluster from this machine:
+To use the cluster from this machine, with this program or with kubectl:
 
   export KUBECONFIG={}
-  kubectl get nodes
+  trireme get nodes
 ",
         kubeconfig.display()
     )
@@ -93,10 +93,10 @@ mod tests {
 
               trireme install agent --join 10.0.0.1:6443 --token N
 
-            To use the cluster from this machine:
+            To use the cluster from this machine, with this program or with kubectl:
 
               export KUBECONFIG=/data/admin.kubeconfig
-              kubectl get nodes
+              trireme get nodes
         "#]]
         .assert_eq(&after_server(&invitation, Path::new("/data/admin.kubeconfig"), true));
     }

@@ -63,6 +63,8 @@ pub(crate) struct Needs {
     pub(crate) data_dir: PathBuf,
     /// Addresses that it cannot use, each with its flag and the reason.
     pub(crate) ports: Vec<Port>,
+    /// A new server cannot detect the address at which other machines reach it.
+    pub(crate) lacks_address: bool,
     /// Pods run in containers that the agent's own containerd starts.
     pub(crate) starts_containerd: bool,
     /// Pods run in containers.
@@ -128,6 +130,13 @@ pub(crate) fn check(machine: &Machine, needs: &Needs) -> Vec<Finding> {
     let mut findings = vec![root(machine), clock(machine.clock)];
     findings.extend(disk(machine.disk, needs));
     findings.extend(needs.ports.iter().map(port));
+    if needs.lacks_address {
+        findings.push(bad(
+            Verdict::Failed,
+            "this machine has no default route, so its address cannot be detected",
+            "pass --advertise-address with the address at which other machines reach it",
+        ));
+    }
     if needs.daemon == Daemon::Agent {
         findings.extend([
             kernel(&machine.kernel),
@@ -298,6 +307,7 @@ mod tests {
                 address: "0.0.0.0:6443".parse().unwrap(),
                 state: PortState::Free,
             }],
+            lacks_address: false,
             starts_containerd: true,
             has_containers: true,
         }

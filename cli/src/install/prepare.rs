@@ -10,7 +10,7 @@ use super::plan::{self, Plan};
 use super::target::Target;
 use super::{machine, service};
 use crate::args;
-use crate::command::server::{host_name, identity_in};
+use crate::command::server::{host_name, identity_in, known_host};
 use crate::config_file::flags::parse_alone;
 use crate::config_file::{ConfigFile, DEFAULT_PATH, Daemon, Settings, edit};
 use crate::exit::{Exit, Failure};
@@ -55,7 +55,7 @@ pub(crate) async fn prepare(
         Vec::new()
     } else {
         let is_running = service::is_active(daemon).await || (has_joined && !service::has_systemd());
-        checks::check(&machine::look(&data_dir), &needs(command, &section, is_running)?)
+        checks::check(&machine::look(&data_dir), &needs(command, &whole, is_running)?)
     };
     let prepared = Prepared {
         config: edit::set(&target.read(DEFAULT_PATH)?, daemon, &plan.lasting)?,
@@ -102,8 +102,13 @@ pub(crate) fn needs(command: args::Command, settings: &Settings, is_running: boo
                 ("--etcd-listen", config.etcd_listen.map(|etcd| etcd.address)),
             ];
             let ports = ports.into_iter().filter(|_| !is_running);
+            let is_detected = config.listen.ip().is_unspecified()
+                && !settings.contains_key("advertise-address")
+                && !settings.contains_key("join")
+                && known_host(&config.data_dir).is_none();
             Ok(Needs {
                 daemon: Daemon::Server,
+                lacks_address: is_detected && config.advertise_host == "127.0.0.1",
                 data_dir: config.data_dir,
                 ports: ports
                     .filter_map(|(flag, port)| Some(machine::port(flag, port?)))
@@ -116,6 +121,7 @@ pub(crate) fn needs(command: args::Command, settings: &Settings, is_running: boo
             daemon: Daemon::Agent,
             data_dir: args.config()?.data_dir,
             ports: Vec::new(),
+            lacks_address: false,
             starts_containerd: has_containers && !settings.contains_key("containerd-socket"),
             has_containers,
         }),

@@ -6,10 +6,11 @@ use std::path::PathBuf;
 use crate::config_file::Daemon;
 
 /// Files and directories that a server makes in its data directory.
-const SERVER_DATA: [&str; 5] = ["admin.kubeconfig", "audit", "pki", "server.json", "store"];
+const SERVER_DATA: [&str; 6] = ["admin.kubeconfig", "audit", "pki", "programs", "server.json", "store"];
 
 /// Files and directories that an agent makes in its data directory, except the persistent volumes.
-const AGENT_DATA: [&str; 17] = [
+const AGENT_DATA: [&str; 18] = [
+    "agent-programs",
     "announced-addresses",
     "arriving-images",
     "boot-id",
@@ -31,6 +32,9 @@ const AGENT_DATA: [&str; 17] = [
 
 /// Directory of an agent's persistent volumes.
 pub(crate) const VOLUMES: &str = "volumes";
+
+/// Directory of a server's scheduled backups.
+const BACKUPS: &str = "backups";
 
 /// A daemon on this machine.
 #[derive(Debug, Clone)]
@@ -96,6 +100,7 @@ pub(crate) fn contents(installed: &[Installed], deletes_volumes: bool) -> Conten
                 .iter()
                 .find(|other| other.data_dir == one.data_dir && other.makes(entry));
             let reason = match maker {
+                None if entry == BACKUPS => "backups; delete them when you no longer need the cluster's data",
                 None => "not made by this program",
                 Some(maker) if entry == VOLUMES && maker.has_volumes && !deletes_volumes => {
                     "persistent volumes; to delete them, pass --delete-volumes"
@@ -146,7 +151,7 @@ pub(crate) fn describe(installed: &[Installed], standing: Standing, contents: &C
         let kept = kept.map(|(path, reason)| format!("  {} ({reason})\n", path.display()));
         text += &format!("\nKept:\n{}", kept.collect::<String>());
     }
-    text + "\nServices, their settings and the installed program are removed, too.\n"
+    text + "\nServices and their settings are removed, too. So is the program, unless it belongs to a package.\n"
 }
 
 #[cfg(test)]
@@ -170,7 +175,7 @@ mod tests {
     #[test]
     fn volumes_and_files_of_others_stay() {
         let installed = [
-            installed(Daemon::Server, "/srv", &["store", "pki", "photos"]),
+            installed(Daemon::Server, "/srv", &["store", "pki", "backups", "photos"]),
             installed(Daemon::Agent, "/data", &["installation", "pods", "volumes"]),
         ];
         expect![[r#"
@@ -185,9 +190,10 @@ mod tests {
 
             Kept:
               /data/volumes (persistent volumes; to delete them, pass --delete-volumes)
+              /srv/backups (backups; delete them when you no longer need the cluster's data)
               /srv/photos (not made by this program)
 
-            Services, their settings and the installed program are removed, too.
+            Services and their settings are removed, too. So is the program, unless it belongs to a package.
         "#]]
         .assert_eq(&describe(&installed, Standing::OneOf(3), &contents(&installed, false)));
         assert!(contents(&installed, true).deleted.contains(Path::new("/data/volumes")));

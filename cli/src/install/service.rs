@@ -69,6 +69,7 @@ pub(crate) async fn start(daemon: Daemon, progress: &Progress) -> Result<()> {
             }
             () = tokio::time::sleep(limits::READINESS_POLL) => {
                 let status = property(daemon, "StatusText").await;
+                let status = if status.is_empty() { "starting" } else { &status };
                 progress.waits_for(&format!("{service}: {status}"));
             }
         }
@@ -106,8 +107,11 @@ fn explain(service: &str, log: &str, code: Option<i32>) -> Failure {
     let message = error.map_or("the service did not start", |place| {
         lines[place].strip_prefix("error: ").unwrap_or(lines[place])
     });
-    let remedy = help.map_or_else(String::new, |place| format!("{}; ", &lines[place]["help: ".len()..]));
-    Failure::new(exit, format!("{service}: {message}")).help(format!("{remedy}see `journalctl --unit {service}`"))
+    let failure = Failure::new(exit, format!("{service}: {message}"));
+    failure.helped_as(
+        help.map(|place| lines[place]),
+        &format!("see `journalctl --unit {service}`"),
+    )
 }
 
 #[cfg(test)]

@@ -51,6 +51,8 @@ StartLimitIntervalSec=0
 Type=notify
 EnvironmentFile=-{first_start}
 ExecStart={command}
+ExecReload={program} config check {name}
+ExecReload=/bin/sh -c 'kill -HUP $MAINPID'
 # Joining a cluster takes as long as copying its data.
 TimeoutStartSec=0
 Restart=always

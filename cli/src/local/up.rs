@@ -20,6 +20,7 @@ use trireme_schema::text::counted;
 
 use self::waiting::passes;
 use crate::command::agent::{Cni, RuntimeKind};
+use crate::error_id::ErrorId;
 use crate::exit::{Exit, Failure};
 use crate::limits;
 use crate::local::layout::Layout;
@@ -118,6 +119,7 @@ impl Up {
             if !has_run || Instant::now() >= deadline {
                 let help = "stop the program that uses it; for a new cluster, you can also pass another --base-port";
                 return Err(Failure::new(Exit::Local, format!("port {port} of {host} is in use"))
+                    .id(ErrorId::PortInUse)
                     .help(help)
                     .into());
             }

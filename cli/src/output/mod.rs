@@ -2,7 +2,7 @@
 
 pub(crate) mod columns;
 pub(crate) mod describe;
-mod neat;
+pub(crate) mod neat;
 pub(crate) mod table;
 pub(crate) mod template;
 

@@ -1,8 +1,10 @@
 //! Reduces an object to a manifest that can be applied again: `-o manifest`.
 
 use serde_json::{Value, json};
+use trireme_control_plane::limits::DEFAULT_TOLERATION_SECONDS;
 
 use crate::apply::LAST_APPLIED;
+use crate::apply::three_way::schema_of;
 
 /// Metadata that the server sets.
 const METADATA: [&str; 9] = [
@@ -18,8 +20,7 @@ const METADATA: [&str; 9] = [
 ];
 
 /// Beginnings of annotations that controllers set.
-const ANNOTATIONS: [&str; 5] = [
-    LAST_APPLIED,
+const ANNOTATIONS: [&str; 4] = [
     "deployment.kubernetes.io/",
     "deprecated.daemonset.template.generation",
     "pv.kubernetes.io/",
@@ -36,6 +37,21 @@ const JOB_LABELS: [&str; 4] = [
 
 /// Beginning of the names of volumes with a pod's own token.
 const TOKEN_VOLUME: &str = "kube-api-access-";
+
+/// Fields in which a name like that of a default has another meaning: maps with keys that users choose, and policies.
+const WITHOUT_DEFAULTS: [&str; 11] = [
+    "annotations",
+    "behavior",
+    "labels",
+    "matchLabels",
+    "nodeSelector",
+    "options",
+    "parameters",
+    "selector",
+    "sessionAffinityConfig",
+    "versions",
+    "volumeAttributes",
+];
 
 /// Returns true if the server sets this value in a field that was left out.
 fn is_default(field: &str, value: &Value) -> bool {
@@ -67,14 +83,35 @@ fn is_default(field: &str, value: &Value) -> bool {
 
 /// Returns the manifest of an object.
 pub(crate) fn manifest(object: &Value) -> Value {
+    let mut neat = without_assignments(object);
+    remove(&mut neat, "/metadata/annotations", &[LAST_APPLIED]);
+    if neat["metadata"]["annotations"] == json!({}) {
+        remove(&mut neat, "/metadata", &["annotations"]);
+    }
+    // The defaults of a custom kind are not known here.
+    if let (Some(_), Some(spec)) = (schema_of(object), neat.get_mut("spec")) {
+        without_defaults(spec);
+    }
+    neat
+}
+
+/// Returns an object without its status, and without the metadata that servers and controllers write.
+pub(crate) fn without_bookkeeping(object: &Value) -> Value {
     let mut neat = object.clone();
     remove(&mut neat, "", &["status"]);
     remove(&mut neat, "/metadata", &METADATA);
     if let Some(Value::Object(annotations)) = neat.pointer_mut("/metadata/annotations") {
         annotations.retain(|key, _| !ANNOTATIONS.iter().any(|start| key.starts_with(start)));
-        if annotations.is_empty() {
-            remove(&mut neat, "/metadata", &["annotations"]);
-        }
+    }
+    neat
+}
+
+/// Also removes what the cluster has assigned to an object, such as its node or address. The result can be created again.
+pub(crate) fn without_assignments(object: &Value) -> Value {
+    let mut neat = without_bookkeeping(object);
+    // A custom kind can have any name.
+    if schema_of(object).is_none() {
+        return neat;
     }
     match object["kind"].as_str().unwrap_or_default() {
         "Pod" => tidy_pod(&mut neat),
@@ -88,15 +125,12 @@ pub(crate) fn manifest(object: &Value) -> Value {
             }
         }
         "PersistentVolumeClaim" => remove(&mut neat, "/spec", &["volumeName"]),
-        "Job" => {
+        "Job" if object["spec"]["manualSelector"] != true => {
             remove(&mut neat, "/spec", &["selector"]);
             remove(&mut neat, "/metadata/labels", &JOB_LABELS);
             remove(&mut neat, "/spec/template/metadata/labels", &JOB_LABELS);
         }
         _ => {}
-    }
-    if let Some(spec) = neat.get_mut("spec") {
-        without_defaults(spec);
     }
     neat
 }
@@ -124,7 +158,7 @@ fn tidy_pod(pod: &mut Value) {
     let is_added = |toleration: &Value| {
         let key = toleration["key"].as_str().unwrap_or_default();
         let is_known = matches!(key, "node.kubernetes.io/not-ready" | "node.kubernetes.io/unreachable");
-        is_known && toleration["tolerationSeconds"] == 300
+        is_known && toleration["tolerationSeconds"] == DEFAULT_TOLERATION_SECONDS
     };
     let Some(spec) = pod.get_mut("spec") else {
         return;
@@ -157,7 +191,10 @@ fn without_defaults(value: &mut Value) {
     match value {
         Value::Object(map) => {
             map.retain(|field, inner| !is_default(field, inner));
-            map.values_mut().for_each(without_defaults);
+            let searched = map
+                .iter_mut()
+                .filter(|(field, _)| !WITHOUT_DEFAULTS.contains(&field.as_str()));
+            searched.for_each(|(_, inner)| without_defaults(inner));
         }
         Value::Array(list) => list.iter_mut().for_each(without_defaults),
         _ => {}
@@ -179,7 +216,7 @@ mod tests {
                     "name": "main", "image": "a", "resources": {}, "volumeMounts": [{"name": "kube-api-access-x"}],
                     "ports": [{"containerPort": 80, "protocol": "TCP"}],
                 }],
-                "tolerations": [{"key": "node.kubernetes.io/not-ready", "tolerationSeconds": 300}],
+                "tolerations": [{"key": "node.kubernetes.io/not-ready", "tolerationSeconds": DEFAULT_TOLERATION_SECONDS}],
                 "volumes": [{"name": "kube-api-access-x"}],
             },
             "status": {"phase": "Running"},
@@ -194,9 +231,31 @@ mod tests {
     }
 
     #[test]
+    fn values_that_only_look_like_defaults_stay() {
+        for (api_version, kind, spec) in [
+            (
+                "example.com/v1",
+                "Job",
+                json!({"protocol": "TCP", "selector": {"a": "b"}}),
+            ),
+            ("v1", "Service", json!({"selector": {"protocol": "TCP"}})),
+            (
+                "autoscaling/v2",
+                "HorizontalPodAutoscaler",
+                json!({"behavior": {"scaleUp": {"policies": [{"periodSeconds": 10}]}}}),
+            ),
+            ("batch/v1", "Job", json!({"manualSelector": true, "selector": {}})),
+        ] {
+            let object = json!({"apiVersion": api_version, "kind": kind, "spec": spec});
+            assert_eq!(manifest(&object), object);
+        }
+    }
+
+    #[test]
     fn a_service_keeps_only_a_chosen_address() {
         for (address, expected) in [("10.0.0.1", json!({})), ("None", json!({"clusterIP": "None"}))] {
-            let service = json!({"kind": "Service", "spec": {"clusterIP": address, "clusterIPs": [address]}});
+            let service =
+                json!({"apiVersion": "v1", "kind": "Service", "spec": {"clusterIP": address, "clusterIPs": [address]}});
             assert_eq!(manifest(&service)["spec"], expected);
         }
     }

@@ -30,10 +30,14 @@ static PATTERNS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         ),
         // Tokens of service accounts and OpenID Connect.
         (r"eyJ[\w-]+\.[\w-]+\.[\w-]+", HIDDEN),
+        // Credentials in URLs and in headers, and recovery keys.
+        (r"(://)[^/@\s:]*:[^/@\s]+@", "${1}<hidden>@"),
+        (r"\b(Bearer )[\w.~+/=-]{8,}", "${1}<hidden>"),
+        (r"(trireme-recovery-[0-9a-f]{8}-)[0-9a-f]+", "${1}<hidden>"),
         // Bootstrap tokens.
         (r"\b([a-z0-9]{6}\.)[a-z0-9]{16}\b", "${1}<hidden>"),
         (
-            r#"(?i)((?:password|passwd|secret|token|api[-_]?key|key-data)["']?[ \t]*[:=][ \t]*["']?)[^\s"',]+"#,
+            r#"(?i)((?:password|passwd|secret|token|(?:api|access|secret)[-_]?key|key-data)["']?[ \t]*[:=][ \t]*["']?)[^\s"',]+"#,
             "${1}<hidden>",
         ),
     ]
@@ -84,7 +88,7 @@ mod tests {
 
     #[test]
     fn every_pattern_is_valid() {
-        assert_eq!(PATTERNS.len(), 5);
+        assert_eq!(PATTERNS.len(), 8);
     }
 
     #[test]
@@ -98,6 +102,13 @@ mod tests {
             ),
             ("eyJhbGciOi.eyJpc3Mi.c2ln", "join with <hidden> now"),
             ("abcdef.0123456789abcdef", "join with abcdef.<hidden> now"),
+            ("https://ann:pw@a.test/b", "join with https://<hidden>@a.test/b now"),
+            ("Bearer 0123456789", "join with Bearer <hidden> now"),
+            ("SECRET_ACCESS_KEY=a/b", "join with SECRET_ACCESS_KEY=<hidden> now"),
+            (
+                "trireme-recovery-0a0b0c0d-ff00",
+                "join with trireme-recovery-0a0b0c0d-<hidden> now",
+            ),
             ("DB_PASSWORD=hunter2", "join with DB_PASSWORD=<hidden> now"),
             (
                 "\"client-key-data\": \"TUlJ\"",

@@ -1,6 +1,12 @@
-//! `cluster backup` command: saves all data of the cluster to one file with checksums.
+//! `cluster backup` command: saves all data of the cluster to one file with checksums. Its subcommands manage the backups that
+//! servers take.
 //!
 //! The data goes to a temporary file first. It gets the requested name when it is complete, synced and verified.
+
+pub(super) mod list;
+mod schedule;
+mod show;
+pub(super) mod source;
 
 use std::fs::{self, OpenOptions};
 use std::io::{IsTerminal, Write};
@@ -8,7 +14,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use clap::Args;
+use clap::{Args, Subcommand};
 use tokio::time::Instant;
 use trireme_client::Link;
 use trireme_control_plane::BackupFile;
@@ -23,28 +29,94 @@ use crate::session::Session;
 
 /// Flags of `cluster backup`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
+#[command(
+    subcommand_negates_reqs = true,
+    after_help = "Examples:
   trireme cluster backup monday.backup
   trireme cluster backup /backups/latest --overwrite
+  trireme cluster backup now
+  trireme cluster backup list
+  trireme cluster backup schedule
 
-The file contains all objects. Secrets and the certificate authority are encrypted. To restore it, you need the recovery key,
-which does not change: `trireme cluster recovery-key --output recovery.key`.")]
+Two servers take a backup every 6 hours. With a file, this command saves one on this machine. It contains all objects; \
+Secrets and the certificate authority are encrypted. To restore any backup, you need the recovery key, which does not change: \
+`trireme cluster recovery-key --output recovery.key`."
+)]
 pub(crate) struct BackupArgs {
+    #[command(subcommand)]
+    verb: Option<Verb>,
     /// File to create
-    file: PathBuf,
+    #[arg(required = true)]
+    file: Option<PathBuf>,
     /// Replace an existing file
     #[arg(long)]
     overwrite: bool,
 }
 
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Let a server take a backup, verify it, and send it to the bucket
+    Now,
+    /// List the backups, and the times that can be restored
+    List(Box<list::ListArgs>),
+    /// Show and change when backups are taken and where they go
+    Schedule(Box<schedule::ScheduleArgs>),
+    /// List the objects in a backup, or print them as manifests
+    Show(Box<show::ShowArgs>),
+}
+
+impl BackupArgs {
+    /// Runs the subcommands that need no running cluster. Returns the others.
+    pub(super) async fn run_offline(self, namespace: &str) -> Result<Option<Self>> {
+        match self.verb {
+            Some(Verb::Show(args)) => show::run(*args, namespace).await.map(|()| None),
+            Some(Verb::List(args)) if args.source.is_some() => list::run_offline(*args).await.map(|()| None),
+            verb => Ok(Some(Self { verb, ..self })),
+        }
+    }
+}
+
 pub(crate) async fn run(args: BackupArgs, session: &Session) -> Result<()> {
-    let BackupArgs { file, overwrite } = args;
+    match args.verb {
+        None => save_as(&args.file.unwrap_or_default(), args.overwrite, session).await,
+        Some(Verb::Now) => take_now(session).await,
+        Some(Verb::List(args)) => list::run(*args, session).await,
+        Some(Verb::Schedule(args)) => schedule::run(*args, session).await,
+        Some(Verb::Show(_)) => unreachable!("it needs no cluster"),
+    }
+}
+
+async fn take_now(session: &Session) -> Result<()> {
+    let started = Instant::now();
+    let taken = session.client.take_backup(source::show_step).await;
+    source::show_step("");
+    let taken = taken?;
+    let backup = taken.backup.unwrap_or_default();
+    let sent = match taken.sent_to.as_str() {
+        "" => String::new(),
+        url => format!(", sent to {url}"),
+    };
+    say(format!(
+        "{}/{} saved on {}: {}, restored aside and verified{sent}, {:.1} s",
+        taken.directory,
+        backup.name,
+        taken.server,
+        size(backup.bytes),
+        started.elapsed().as_secs_f64()
+    ))?;
+    match taken.problems.into_iter().next() {
+        Some(problem) => Err(Failure::new(Exit::Other, problem.cause).help(problem.remedy).into()),
+        None => Ok(()),
+    }
+}
+
+async fn save_as(file: &Path, overwrite: bool, session: &Session) -> Result<()> {
     if file.exists() && !overwrite {
         return Err(Failure::new(Exit::Local, format!("{} exists already", file.display()))
             .help("choose another name, or pass --overwrite")
             .into());
     }
-    let beside = beside(&file);
+    let beside = beside(file);
     let saved = save(session, &beside).await;
     let (info, bytes, seconds) = match saved {
         Ok(saved) => saved,
@@ -54,7 +126,7 @@ pub(crate) async fn run(args: BackupArgs, session: &Session) -> Result<()> {
             return Err(error);
         }
     };
-    files::rename_synced(&beside, &file).with_context(|| format!("cannot create {}", file.display()))?;
+    files::rename_synced(&beside, file).with_context(|| format!("cannot create {}", file.display()))?;
     say(format!(
         "{} saved: revision {} of cluster {}, {}, checksum verified, {seconds:.1} s; to restore it, you need the recovery key {} \
          (`trireme cluster recovery-key`)",
@@ -66,7 +138,7 @@ pub(crate) async fn run(args: BackupArgs, session: &Session) -> Result<()> {
     ))
 }
 
-async fn save(session: &Session, path: &Path) -> Result<(BackupInfo, u64, f64)> {
+pub(crate) async fn save(session: &Session, path: &Path) -> Result<(BackupInfo, u64, f64)> {
     let started = Instant::now();
     let call = |link: Link| async move { ClusterClient::new(link.channel).backup(BackupRequest {}).await };
     let mut chunks = session.client.read(call).await?;

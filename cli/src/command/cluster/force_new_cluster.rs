@@ -3,14 +3,15 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Error, Result};
+use anyhow::{Error, Result};
 use clap::Args;
-use trireme_control_plane::encryption::{RecoveryError, RecoveryKey};
+use trireme_control_plane::encryption::RecoveryError;
 use trireme_control_plane::server::{
     ForceNewClusterError, OldKeys, Restore, inspect, recover as recover_data, restore as restore_backup,
 };
 use trireme_control_plane::{BackupError, RecoverError, RestoreError, SurvivingReplica};
 
+use super::backup::source::{SourceArgs, failure, show_step, warn_unless_exact};
 use crate::command::server::host_name;
 use crate::exit::{Exit, Failure};
 use crate::local::layout::Layout;
@@ -21,6 +22,8 @@ use crate::output::{print, say};
 #[command(after_help = "Examples:
   trireme cluster restore monday.backup --recovery-key k --data-dir /d --name a
   trireme cluster restore monday.backup --without-secrets --data-dir /t --name t
+  trireme cluster restore /backups --at 15m --recovery-key k --data-dir /d
+  trireme cluster restore s3://backups/shop --recovery-key k --data-dir /d
 
 This creates the first server of a cluster with a new id. Start it with `trireme install server`, and let others join it as usual;
 for the data directory of a server of `trireme up`, run that again.
@@ -28,20 +31,14 @@ The certificates of agents and administrators stay valid, so make sure that no s
 --new-authority, they are invalid: agents join again with tokens, and keep their names. Use it to test a backup.
 Resource versions start far above all old ones, so that clients restart their watches.")]
 pub(crate) struct RestoreArgs {
-    /// Backup file
-    file: PathBuf,
+    #[command(flatten)]
+    source: SourceArgs,
     /// Data directory of the new server; must be empty or not exist
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// The new server's name (default: the host's name)
     #[arg(long)]
     name: Option<String>,
-    /// File with the recovery key (`trireme cluster recovery-key`)
-    #[arg(long, value_name = "FILE", conflicts_with = "pki_dir")]
-    recovery_key: Option<PathBuf>,
-    /// Copy of an old server's pki directory, instead of the recovery key
-    #[arg(long, value_name = "DIR")]
-    pki_dir: Option<PathBuf>,
     /// Leave out all Secrets, if the recovery key and all pki directories are lost
     #[arg(long, conflicts_with_all = ["recovery_key", "pki_dir"])]
     without_secrets: bool,
@@ -71,29 +68,30 @@ pub(crate) struct RecoverArgs {
 /// Runs `cluster restore`.
 pub(crate) async fn restore(args: RestoreArgs) -> Result<()> {
     let RestoreArgs {
-        file,
+        source,
         data_dir,
         name,
-        recovery_key,
-        pki_dir,
         without_secrets,
         new_authority,
     } = args;
     let name = name.map_or_else(host_name, Ok)?;
-    let keys = match (recovery_key, pki_dir) {
-        (Some(path), _) => Some(OldKeys::Recovery(read_recovery_key(&path)?)),
-        (None, Some(directory)) => Some(OldKeys::Directory(directory)),
-        (None, None) => without_secrets.then_some(OldKeys::Lost),
-    };
+    let keys = source.keys()?.or(without_secrets.then_some(OldKeys::Lost));
     let keeps_authority = !new_authority && matches!(keys, Some(OldKeys::Recovery(_) | OldKeys::Directory(_)));
     let wish = Restore {
-        backup: file.clone(),
+        from: source.selection()?,
         data_dir: data_dir.clone(),
         name: name.clone(),
         keys,
         new_authority,
     };
-    let (header, cluster) = restore_backup(wish).await.map_err(explain)?;
+    let restored = restore_backup(wish).await;
+    show_step("");
+    let (header, cluster, point) = restored.map_err(explain)?;
+    warn_unless_exact(&point);
+    let log = match point.changed_at {
+        Some(time) if point.segments > 0 => format!(", with the log up to {time}"),
+        Some(_) | None => String::new(),
+    };
     let agents = if keeps_authority {
         "The certificates of agents and administrators stay valid."
     } else {
@@ -104,22 +102,10 @@ pub(crate) async fn restore(args: RestoreArgs) -> Result<()> {
         None => format!("trireme install server --name {name} --data-dir {}", data_dir.display()),
     };
     say(format!(
-        "{} restored: revision {} of cluster {}; it continues with revision {}.\n{agents}\nStart its first server, and \
+        "{} restored{log}: revision {} of cluster {}; it continues with revision {}.\n{agents}\nStart its first server, and \
          then let others join (`trireme cluster add`):\n\n  {start}\n",
-        file.display(),
-        header.revision,
-        header.cluster_id,
-        cluster.revision,
+        point.backup, cluster.former_revision, header.cluster_id, cluster.revision,
     ))
-}
-
-fn read_recovery_key(path: &Path) -> Result<RecoveryKey> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let key = text.parse::<RecoveryKey>();
-    Ok(key.map_err(|error| {
-        Failure::new(Exit::Invalid, format!("cannot use {}: {error}", path.display()))
-            .help("fetch the key again with `trireme cluster recovery-key`, if a server is left")
-    })?)
 }
 
 /// Runs `cluster recover`.
@@ -187,7 +173,7 @@ fn report(survivor: &SurvivingReplica) -> String {
 }
 
 /// Adds exit code and remedy to an error.
-fn explain(error: ForceNewClusterError) -> Error {
+pub(super) fn explain(error: ForceNewClusterError) -> Error {
     let whole = |error: ForceNewClusterError| {
         let error = Error::new(error);
         Failure::of(&error).message
@@ -198,6 +184,7 @@ fn explain(error: ForceNewClusterError) -> Error {
             RestoreError::Backup(_) => (Exit::Invalid, "nothing was changed; use another backup"),
             RestoreError::NotEmpty { .. } | RestoreError::Write(_) => (Exit::Local, "nothing was changed"),
         },
+        ForceNewClusterError::Source(problem) => return failure(problem.clone()).into(),
         ForceNewClusterError::Recover { source, .. } => match source {
             RecoverError::Nothing { .. } => (Exit::Local, "pass the data directory that the server was started with"),
             RecoverError::Damaged(_) => (Exit::Invalid, "nothing was changed"),

@@ -48,7 +48,7 @@ const MODE: u32 = 0o600;
   trireme cluster support-bundle
   trireme cluster support-bundle --output /tmp/fault.tar.gz --duration 1m
 
-The bundle has the state of the servers, their metrics, objects without data, variables and arguments, and facts about this machine
+The bundle has the state of the servers, their metrics and recent debug logs, objects without data, variables and arguments, and facts about this machine
 with the logs of its services. Run it on a server. It works without a leader. Secrets are left out, but look at the
 files before you publish them.")]
 pub(super) struct SupportBundleArgs {
@@ -63,16 +63,19 @@ pub(super) struct SupportBundleArgs {
 pub(super) async fn run(args: SupportBundleArgs, session: &Session) -> Result<()> {
     let now = Timestamp::now();
     let end = tokio::time::Instant::now() + args.duration;
+    eprintln!("Collecting. If servers do not answer, this takes a minute or two.");
     let mut bundle = Bundle::default();
     let status = in_time(async { Ok(session.client.cluster_status().await?) }).await;
     let servers = servers(session, status.as_ref().ok());
     bundle.add("status.json", status.map(|status| format!("{:#}\n", to_json(&status))));
-    add_metrics(&mut bundle, session, &servers, "begin").await;
+    add_pages(&mut bundle, session, &servers, &pages_at("begin")).await;
     machine::add(&mut bundle).await;
     bundle.add("certificates.json", in_time(certificates(session)).await);
     add_objects(&mut bundle, session).await;
     tokio::time::sleep_until(end).await;
-    add_metrics(&mut bundle, session, &servers, "end").await;
+    let mut pages = pages_at("end");
+    pages.push(("recent.log".to_owned(), "/debug/log"));
+    add_pages(&mut bundle, session, &servers, &pages).await;
 
     let time = now.strftime("%Y%m%dT%H%M%SZ");
     let name = format!("trireme-support-{time}");
@@ -114,17 +117,37 @@ fn servers(session: &Session, status: Option<&StatusResponse>) -> Vec<(String, S
     }
 }
 
-async fn add_metrics(bundle: &mut Bundle, session: &Session, servers: &[(String, String)], moment: &str) {
+/// Returns the files with metrics and readiness at a moment, each with the path of its page.
+fn pages_at(moment: &str) -> Vec<(String, &'static str)> {
+    let pages = [
+        ("metrics", "/metrics"),
+        ("metrics-store", "/metrics/etcd"),
+        ("metrics-scheduler", "/metrics/kube-scheduler"),
+        ("metrics-controllers", "/metrics/kube-controller-manager"),
+        ("readiness", "/readyz?verbose"),
+    ];
+    Vec::from(pages.map(|(file, path)| (format!("{file}-{moment}.txt"), path)))
+}
+
+/// Reads all pages of all servers at once, so that servers which hang cost one timeout in all.
+async fn add_pages(bundle: &mut Bundle, session: &Session, servers: &[(String, String)], pages: &[(String, &str)]) {
+    let mut reads = Vec::new();
     for (name, address) in servers {
-        for (file, path) in [("metrics", "/metrics"), ("readiness", "/readyz?verbose")] {
-            let page = in_time(async {
-                let connector = Connector::to_cluster(session)?;
-                let (_, page) = fetch(&connector, address, path, limits::SUPPORT_PAGE_MAX_BYTES).await?;
-                Ok(page)
-            });
-            bundle.add(format!("servers/{name}/{file}-{moment}.txt"), page.await);
+        for (file, path) in pages {
+            let file = format!("servers/{name}/{file}");
+            reads.push(async move { (file, in_time(page(session, address, path)).await) });
         }
     }
+    for (file, text) in futures::future::join_all(reads).await {
+        bundle.add(file, text);
+    }
+}
+
+/// Reads a page of one server, which needs no leader.
+async fn page(session: &Session, address: &str, path: &str) -> Result<String> {
+    let connector = Connector::to_cluster(session)?;
+    let (_, page) = fetch(&connector, address, path, limits::SUPPORT_PAGE_MAX_BYTES).await?;
+    Ok(page)
 }
 
 async fn certificates(session: &Session) -> Result<String> {
@@ -140,13 +163,22 @@ async fn certificates(session: &Session) -> Result<String> {
 async fn add_objects(bundle: &mut Bundle, session: &Session) {
     let discovery = match in_time(session.discovery()).await {
         Ok(discovery) => discovery,
-        // Without a leader, each type would have to wait.
         Err(reason) => return bundle.add("objects", Err(reason)),
     };
     for name in TYPES {
         let objects = in_time(objects(session, &discovery, name)).await;
+        let has_failed = objects.is_err();
         bundle.add(format!("objects/{name}.yaml"), objects);
+        // Without a leader, each further type would wait in vain.
+        if has_failed && !has_leader(session).await {
+            return bundle.add("objects", Err("the cluster has no leader".to_owned()));
+        }
     }
+}
+
+async fn has_leader(session: &Session) -> bool {
+    let status = in_time(async { Ok(session.client.cluster_status().await?) }).await;
+    status.is_ok_and(|status| status.leader_id != 0)
 }
 
 async fn objects(session: &Session, discovery: &Discovery, name: &str) -> Result<String> {

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use anyhow::Result;
 use clap::Args;
+use trireme_control_plane::ConnectionPath;
 use trireme_logic::facts::endpoint_slices::SERVICE_NAME;
 use trireme_logic::kind::metadata_of;
 use trireme_logic::network::settings;
@@ -17,12 +18,14 @@ use trireme_proto::api::core::v1::{ConfigMap, Namespace, Node, Pod, Service};
 use trireme_proto::api::discovery::v1::EndpointSlice;
 use trireme_proto::api::networking::v1::NetworkPolicy;
 
-use self::path::explain;
+use self::path::{explain, render};
 use crate::exit::{Exit, Failure};
 use crate::output::print;
 use crate::resources::Selection;
 use crate::session::Session;
 use crate::world::{WorldReader, by_field, by_labels};
+
+const TARGET_HELP: &str = "write for example hello:80, 10.96.0.10:53/UDP or pod/NAME";
 
 /// Flags of `debug network`.
 #[derive(Debug, Args)]
@@ -60,10 +63,7 @@ enum Host {
 
 impl Target {
     fn parse(text: &str) -> Result<Self, Failure> {
-        let refused = || {
-            Failure::usage(format!("{text:?} is not a target"))
-                .help("write for example hello:80, 10.96.0.10:53/UDP or pod/NAME")
-        };
+        let refused = || Failure::usage(format!("{text:?} is not a target")).help(TARGET_HELP);
         let schemes = [("http://", 80), ("https://", 443)];
         let url = schemes
             .into_iter()
@@ -118,7 +118,17 @@ pub(super) async fn run(args: &NetworkArgs, session: &Session) -> Result<()> {
     if let Some(target) = &target {
         read_other_end(&mut reader, namespace, target).await?;
     }
-    print(&explain(&reader.world, &source, target.as_ref()).render())
+    print(&render(&explain(&reader.world, &source, target.as_ref())))
+}
+
+/// Explains a connection for a server's web page.
+pub(in crate::command) fn explain_connection(
+    world: &World,
+    pod: &Pod,
+    target: Option<&str>,
+) -> Result<ConnectionPath, String> {
+    let parse = |text: &str| Target::parse(text).map_err(|_| format!("{text:?} is not a target; {TARGET_HELP}"));
+    Ok(explain(world, pod, target.map(parse).transpose()?.as_ref()))
 }
 
 /// Reads the endpoints and pods that a target can lead to.

@@ -17,7 +17,7 @@ use crate::input::{merge, pairs};
 use crate::limits;
 use crate::object::Object;
 use crate::output::say;
-use crate::pod_stream::{attach, result_of, wanted_streams};
+use crate::pod_stream::{attach, or_log, result_of, wanted_streams};
 use crate::pods;
 use crate::resolve::{Discovery, reference};
 use crate::resources::{WriteOptions, object_of};
@@ -175,7 +175,7 @@ pub(super) async fn run(args: &PodArgs, session: &Session) -> Result<()> {
     }
     let outcome = match state {
         State::Ended => None,
-        _ => attach(session, &pod, &name, streams).await?,
+        _ => or_log(attach(session, &pod, &name, streams).await, &pod)?,
     };
     match outcome {
         Some(outcome) => result_of(&outcome),

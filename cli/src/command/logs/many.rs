@@ -48,13 +48,14 @@ pub(super) async fn follow_all(
                 }
             }
         }
-        if is_first && pods.first().is_none() {
+        let wanted: Vec<&Object> = pods.objects().filter(|pod| args.wants(pod)).collect();
+        if is_first && wanted.is_empty() {
             tell_none_found(&session.namespace);
             if waits {
                 eprintln!("Waiting for pods.");
             }
         }
-        for pod in pods.objects() {
+        for &pod in &wanted {
             for container in args.containers_of(pod) {
                 let run = (pod.uid().to_owned(), container.clone(), restarts(pod, &container));
                 if waits_for(pod, &container).is_some() || !seen.insert(run) {
@@ -74,7 +75,7 @@ pub(super) async fn follow_all(
         }
         is_first = false;
         let is_finished = |pod: &Object| matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
-        if streams.is_empty() && pods.objects().all(is_finished) && !(waits && pods.first().is_none()) {
+        if streams.is_empty() && wanted.iter().copied().all(is_finished) && !(waits && wanted.is_empty()) {
             return Ok(());
         }
     }

@@ -13,6 +13,9 @@ use crate::object::Object;
 use crate::resolve::{Discovery, reference};
 use crate::resources::{Resources, Selection};
 
+/// Taints that keep pods away from a node that is not ready. They go a moment after its condition has changed.
+const UNREADY_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+
 impl Up {
     /// Waits for one polling period. Fails if a process has exited or the time is up.
     pub(super) async fn pause(&mut self, what: &str) -> Result<()> {
@@ -41,13 +44,8 @@ impl Up {
             Some(said) => format!("{name}: {said}"),
             None => format!("{name} exited with {status}; its last output: {}", tail.join(" | ")),
         };
-        let remedy = tail
-            .iter()
-            .rev()
-            .find_map(|line| line.strip_prefix("help: "))
-            .map(|help| format!("{help}; "));
-        let help = format!("{}see {}", remedy.unwrap_or_default(), log.display());
-        Failure::new(exit.unwrap_or(Exit::Other), message).help(help)
+        let help = tail.iter().map(String::as_str).rfind(|line| line.starts_with("help: "));
+        Failure::new(exit.unwrap_or(Exit::Other), message).helped_as(help, &format!("see {}", log.display()))
     }
 
     pub(super) async fn wait_for_members(&mut self, client: &Client) -> Result<()> {
@@ -97,7 +95,7 @@ impl Up {
         loop {
             match nodes(client, &resources).await {
                 Ok(nodes) => {
-                    for node in nodes.iter().filter(|node| is_ready(node)) {
+                    for node in nodes.iter().filter(|node| takes_pods(node)) {
                         let mine = self.plan.agents.iter().any(|agent| agent.name == node.name());
                         if mine && self.is_in_service(node.name()) && !told.iter().any(|name| name == node.name()) {
                             self.progress.step(format!("{} is ready", node.name()));
@@ -134,6 +132,14 @@ fn absence_of(name: &str, members: &[Member]) -> String {
     let health = [member.health.as_str(), &member.health_message];
     let health: Vec<&str> = health.into_iter().filter(|text| !text.is_empty()).collect();
     format!("{name} ({})", health.join(": "))
+}
+
+fn takes_pods(node: &Object) -> bool {
+    let mut keys = node
+        .list("/spec/taints")
+        .iter()
+        .filter_map(|taint| taint["key"].as_str());
+    is_ready(node) && !keys.any(|key| UNREADY_TAINTS.contains(&key))
 }
 
 /// Returns why a node is not ready.

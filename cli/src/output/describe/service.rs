@@ -61,7 +61,12 @@ pub(crate) fn describe_service(
     }
     let mut text = lines.render();
     text.push_str(&section("Ports", &ports(service.list("/spec/ports"))));
-    if service.text("/spec/type") != "ExternalName" {
+    let has_endpoints = service.text("/spec/type") != "ExternalName";
+    if has_endpoints && details.endpoints.is_empty() && !service.texts("/spec/selector").is_empty() {
+        text.push_str(
+            "Endpoints:  <none>: the selector matches no pod; compare it with `trireme get pods --show-labels`\n",
+        );
+    } else if has_endpoints {
         text.push_str(&section(
             &endpoints_title(&details.endpoints),
             &endpoints(&details.endpoints),
@@ -184,5 +189,7 @@ mod tests {
             Events:  <none>
         "#]]
         .assert_eq(&describe_service(&service, &details, &[], now));
+        let without_pods = describe_service(&service, &ServiceDetails::default(), &[], now);
+        assert!(without_pods.contains("the selector matches no pod"), "{without_pods}");
     }
 }

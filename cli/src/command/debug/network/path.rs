@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use trireme_control_plane::{ConnectionOutcome, ConnectionPath, PathEndpoint};
 use trireme_logic::diagnosis::pods::problem;
 use trireme_logic::facts::{pods, selectors};
 use trireme_logic::kind::metadata_of;
@@ -27,34 +28,41 @@ const REVISION: i64 = 1;
 /// Port of a target that names none and has none.
 const USUAL_PORT: u16 = 80;
 
-/// The way of a connection, with its end.
+/// The way of a connection so far.
 #[derive(Debug, Default)]
-pub(super) struct Path {
-    steps: Vec<(&'static str, String)>,
-    endpoints: Vec<[String; 4]>,
-    result: String,
-}
+struct Path(ConnectionPath);
 
 impl Path {
     fn step(&mut self, name: &'static str, text: impl Into<String>) {
-        self.steps.push((name, text.into()));
+        self.0.steps.push((name, text.into()));
     }
 
-    fn end(mut self, result: impl Into<String>) -> Self {
-        self.result = result.into();
-        self
+    fn end_with(mut self, outcome: ConnectionOutcome, result: impl Into<String>) -> ConnectionPath {
+        (self.0.outcome, self.0.result) = (outcome, result.into());
+        self.0
     }
 
-    pub(super) fn render(&self) -> String {
-        let line = |(name, text): &(&str, String)| format!("{:<10}{}\n", format!("{name}:"), harmless(text.clone()));
-        let mut text: String = self.steps.iter().map(line).collect();
-        if !self.endpoints.is_empty() {
-            let mut table = Table::new(["Endpoint", "Pod", "Node", "Policies"]);
-            self.endpoints.iter().for_each(|row| table.row(row.clone()));
-            text.push_str(&format!("\n{}\n", table.render(true)));
+    /// Ends a way of which the objects do not tell whether a connection arrives.
+    fn end(self, result: impl Into<String>) -> ConnectionPath {
+        self.end_with(ConnectionOutcome::Unknown, result)
+    }
+
+    fn stop(self, result: impl Into<String>) -> ConnectionPath {
+        self.end_with(ConnectionOutcome::Stopped, result)
+    }
+}
+
+pub(super) fn render(path: &ConnectionPath) -> String {
+    let line = |(name, text): &(&str, String)| format!("{:<10}{}\n", format!("{name}:"), harmless(text.clone()));
+    let mut text: String = path.steps.iter().map(line).collect();
+    if !path.endpoints.is_empty() {
+        let mut table = Table::new(["Endpoint", "Pod", "Node", "Policies"]);
+        for row in &path.endpoints {
+            table.row([&row.address, &row.pod, &row.node, &row.policies].map(String::as_str));
         }
-        text + &line(&("Result", self.result.clone()))
+        text.push_str(&format!("\n{}\n", table.render(true)));
     }
+    text + &line(&("Result", path.result.clone()))
 }
 
 /// The pod that connects, or one that answers.
@@ -96,7 +104,7 @@ fn agents_state(world: &World) -> SharedNetwork {
 }
 
 /// Follows a connection from a pod to a target. Without a target it tells what policies say about the pod.
-pub(super) fn explain(world: &World, source: &Pod, target: Option<&Target>) -> Path {
+pub(super) fn explain(world: &World, source: &Pod, target: Option<&Target>) -> ConnectionPath {
     let mut path = Path::default();
     let from = End::of(source);
     let own = addresses(source);
@@ -104,7 +112,7 @@ pub(super) fn explain(world: &World, source: &Pod, target: Option<&Target>) -> P
     let Some(first) = own.first() else {
         path.step("From", format!("pod {}", from.title));
         let cause = problem(source).map_or(String::new(), |problem| format!(": {}", problem.cause));
-        return path.end(format!("the pod has no address{cause}"));
+        return path.stop(format!("the pod has no address{cause}"));
     };
     path.step(
         "From",
@@ -124,7 +132,7 @@ pub(super) fn explain(world: &World, source: &Pod, target: Option<&Target>) -> P
     }
 }
 
-fn overview(world: &World, state: &NetworkState, from: &End, pod: &Pod, mut path: Path) -> Path {
+fn overview(world: &World, state: &NetworkState, from: &End, pod: &Pod, mut path: Path) -> ConnectionPath {
     let Some(local) = &from.local else {
         return path.end("the pod uses the network of its node, so network policies do not apply to it");
     };
@@ -173,13 +181,20 @@ fn asks_cluster_dns(pod: &Pod) -> bool {
     }
 }
 
-fn follow(world: &World, state: &NetworkState, from: &End, source: &Pod, target: &Target, mut path: Path) -> Path {
+fn follow(
+    world: &World,
+    state: &NetworkState,
+    from: &End,
+    source: &Pod,
+    target: &Target,
+    mut path: Path,
+) -> ConnectionPath {
     let found: Vec<IpAddr> = match &target.host {
         Host::Address(address) => vec![*address],
         Host::Pod(name) => {
             let key = ObjectKey::new(metadata_of(source).namespace.as_str(), name.as_str());
             let Some(pod) = world.get::<Pod>(&key) else {
-                return path.end(format!("there is no pod {key}"));
+                return path.stop(format!("there is no pod {key}"));
             };
             path.step("To", format!("pod {key}"));
             addresses(pod)
@@ -187,7 +202,7 @@ fn follow(world: &World, state: &NetworkState, from: &End, source: &Pod, target:
         Host::Name(name) => {
             if !asks_cluster_dns(source) {
                 let policy = &pods::spec(source).dns_policy;
-                return path.end(format!(
+                return path.stop(format!(
                     "the pod does not ask the cluster's DNS for {name}, because its dnsPolicy is {policy}"
                 ));
             }
@@ -210,7 +225,7 @@ fn follow(world: &World, state: &NetworkState, from: &End, source: &Pod, target:
                     ));
                 }
                 Resolution::Missing { tried } => {
-                    return path.end(format!(
+                    return path.stop(format!(
                         "the name does not resolve: no service with a ready pod is called {}",
                         tried.first().map_or(name.as_str(), String::as_str)
                     ));
@@ -222,7 +237,7 @@ fn follow(world: &World, state: &NetworkState, from: &End, source: &Pod, target:
     let same_family = |address: &&IpAddr| own.iter().any(|own| own.is_ipv4() == address.is_ipv4());
     let reachable: Vec<IpAddr> = found.iter().filter(same_family).copied().collect();
     let Some(first) = reachable.first() else {
-        return path.end("the pod and its target have no address of the same family (IPv4 or IPv6)");
+        return path.stop("the pod and its target have no address of the same family (IPv4 or IPv6)");
     };
     let port = target
         .port
@@ -238,20 +253,22 @@ fn follow(world: &World, state: &NetworkState, from: &End, source: &Pod, target:
         Some(((namespace, name), service)) => {
             path.step("Service", format!("{namespace}/{name}, port {named}"));
             if service.endpoints.is_empty() && service.is_served {
-                return path.end(format!(
+                return path.stop(format!(
                     "dropped: internalTrafficPolicy is Local, and no ready pod of the service is on node {}",
                     from.node
                 ));
             }
             if service.endpoints.is_empty() {
-                return path.end(format!(
+                return path.stop(format!(
                     "refused: no pod of the service is ready; see `trireme describe service {name} -n {namespace}`"
                 ));
             }
             service.endpoints
         }
         None => match without_service(state, *first) {
-            Some(result) => return path.end(format!("{result} (asked for {first}, port {named})")),
+            Some((outcome, result)) => {
+                return path.end_with(outcome, format!("{result} (asked for {first}, port {named})"));
+            }
             // The name of a headless service has the addresses of several pods.
             None => reachable
                 .iter()
@@ -285,7 +302,7 @@ fn known_port(state: &NetworkState, world: &World, address: IpAddr) -> Option<u1
 }
 
 /// Explains an address of the service range at which nothing answers; `None` for other addresses.
-fn without_service(state: &NetworkState, address: IpAddr) -> Option<String> {
+fn without_service(state: &NetworkState, address: IpAddr) -> Option<(ConnectionOutcome, String)> {
     let ranges = state.settings.service_cidrs.iter();
     let mut ranges = ranges.filter_map(|text| text.parse::<AddressRange>().ok());
     if !ranges.any(|range| range.contains(address)) {
@@ -293,13 +310,14 @@ fn without_service(state: &NetworkState, address: IpAddr) -> Option<String> {
     }
     let text = address.to_string();
     if state.settings.dns_addresses.contains(&text) {
-        return Some("the node itself answers here, for DNS queries at port 53".to_owned());
+        let result = "the node itself answers here, for DNS queries at port 53";
+        return Some((ConnectionOutcome::Unknown, result.to_owned()));
     }
     let service = state
         .services
         .values()
         .find(|service| service.cluster_ips.contains(&text));
-    Some(match service {
+    let result = match service {
         None => "dropped: no service has this address".to_owned(),
         Some(service) => {
             let ports = service
@@ -312,7 +330,8 @@ fn without_service(state: &NetworkState, address: IpAddr) -> Option<String> {
                 service.namespace, service.name
             )
         }
-    })
+    };
+    Some((ConnectionOutcome::Stopped, result))
 }
 
 fn pod_at(world: &World, address: IpAddr) -> Option<&Pod> {
@@ -328,7 +347,7 @@ fn judge_endpoints(
     source: &Pod,
     (endpoints, protocol): (&[SocketAddr], Protocol),
     mut path: Path,
-) -> Path {
+) -> ConnectionPath {
     let own = addresses(source);
     let mut blockers = BTreeSet::new();
     let mut allowed = 0;
@@ -343,18 +362,30 @@ fn judge_endpoints(
         let (passes, text) = verdict(state, from, to.as_ref(), connection, &mut blockers);
         allowed += usize::from(passes);
         let (pod, node) = to.map_or(("-".to_owned(), "-".to_owned()), |to| (to.title, to.node));
-        path.endpoints.push([endpoint.to_string(), pod, node, text]);
+        path.0.endpoints.push(PathEndpoint {
+            address: endpoint.to_string(),
+            pod,
+            node,
+            policies: text,
+            is_allowed: passes,
+        });
     }
     let blockers = blockers.into_iter().collect::<Vec<_>>().join(", ");
     let total = endpoints.len();
-    path.end(match (allowed, total) {
+    let outcome = match allowed {
+        0 => ConnectionOutcome::Stopped,
+        some if some < total => ConnectionOutcome::Partly,
+        _ => ConnectionOutcome::Open,
+    };
+    let result = match (allowed, total) {
         (0, _) => format!("blocked by network policies: {blockers}"),
         (allowed, total) if allowed < total => {
             format!("{allowed} of {total} endpoints can be reached; network policies block the others: {blockers}")
         }
         (_, 1) => "nothing stops this connection".to_owned(),
         (_, total) => format!("nothing stops this connection; each goes to one of {total} endpoints"),
-    })
+    };
+    path.end_with(outcome, result)
 }
 
 /// Judges both ends of a connection, and notes the policies that block it.
@@ -482,7 +513,7 @@ mod tests {
         let source = world.get::<Pod>(&ObjectKey::new("shop", "client")).unwrap();
         let target = Some(target).filter(|text| !text.is_empty());
         let target = target.map(|text| Target::parse(text).unwrap());
-        explain(&world, source, target.as_ref()).render()
+        render(&explain(&world, source, target.as_ref()))
     }
 
     fn result(objects: &[Value], target: &str) -> String {

@@ -1,0 +1,166 @@
+//! `undo` command: gives an object an earlier state from the history.
+//!
+//! It writes like any other client, so the user's permissions, validation, webhooks and the audit log all apply.
+
+mod content;
+
+use anyhow::Result;
+use clap::Args;
+use trireme_proto::v1::{ApiResource, ResourceRef};
+
+use crate::apply::diff::between;
+use crate::error_id::ErrorId;
+use crate::exit::{Exit, Failure};
+use crate::history::changes::{Action, Change, changes, chosen, chosen_differences};
+use crate::history::{no_history, object_at, read};
+use crate::holder::Holder;
+use crate::limits;
+use crate::object::Object;
+use crate::output::neat::without_assignments;
+use crate::output::table::Table;
+use crate::output::{print, say, warn, warn_all};
+use crate::resolve::{qualified, reference};
+use crate::resources::{Resources, WriteOptions};
+use crate::session::Session;
+use crate::write_args::DryRun;
+
+/// Flags of `undo`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  trireme undo configmap/settings
+  trireme undo configmap/settings --to-revision 4711 --dry-run
+  trireme undo namespace/old
+
+A deleted object is created again; a namespace or a CustomResourceDefinition comes back with its content. Data in volumes does not.
+An undo is a change, too, so a second one reverts the first. `trireme history` shows the revisions.")]
+pub(crate) struct UndoArgs {
+    /// TYPE NAME, or TYPE/NAME
+    #[arg(required = true)]
+    resources: Vec<String>,
+    /// Return to the state at this revision (default: before the last change)
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
+    to_revision: Option<i64>,
+    /// Show what would change, and store nothing
+    #[arg(long, default_value_t, value_enum, value_name = "WHERE", num_args = 0..=1, require_equals = true, default_missing_value = "server")]
+    dry_run: DryRun,
+}
+
+/// Runs `undo` for one object.
+struct Undo<'s> {
+    session: &'s Session,
+    resources: Resources,
+    options: WriteOptions,
+    /// End of each line of the result.
+    suffix: &'static str,
+}
+
+pub(crate) async fn run(args: UndoArgs, session: &Session) -> Result<()> {
+    let (resource, name) = session.discovery().await?.one(&args.resources)?;
+    let place = reference(&resource, &session.namespace, &name);
+    let title = format!("{}/{name}", qualified(&resource));
+    let undo = Undo {
+        session,
+        resources: session.resources(),
+        options: WriteOptions {
+            dry_run: args.dry_run != DryRun::None,
+            ..WriteOptions::default()
+        },
+        suffix: args.dry_run.suffix(),
+    };
+    let versions = read(&undo.resources, &place, 1).await?;
+    let latest = &versions[0];
+    if latest.object.is_some() && latest.living().is_none() {
+        let failure = nothing_to_undo(format!("{title} is still being deleted"));
+        return Err(failure
+            .help(format!("run this again when it is gone; see `trireme why {title}`"))
+            .into());
+    }
+    let (revision, wanted) = match args.to_revision {
+        Some(revision) => (revision, object_at(&undo.resources, &place, revision).await?),
+        None => before(&changes(&versions), &title)?,
+    };
+    let live = latest.living();
+    match live {
+        Some(seen) => undo.revert(&place, seen, &wanted).await?,
+        None => undo.create(&resource, &wanted).await?,
+    }
+    // With another uid, it was deleted and created again, perhaps by an undo that was interrupted.
+    let was_deleted = live.is_none_or(|seen| seen.uid() != wanted.uid());
+    match Holder::of(&resource).filter(|_| was_deleted) {
+        Some(holder) => undo.restore_content(holder, &name, revision, live.is_some()).await,
+        None => Ok(()),
+    }
+}
+
+/// Returns the revision before the last change, and the object at that time.
+fn before(changes: &[Change<'_>], title: &str) -> Result<(i64, Object), Failure> {
+    let last = changes.first();
+    if let Some(change) = last
+        && let Some(before) = change.before
+    {
+        return Ok((change.version.revision - 1, before.clone()));
+    }
+    if last.is_some_and(|change| change.action == Action::Created) {
+        let help = match changes.get(1) {
+            Some(deletion) => format!(
+                "for the state before its last deletion, pass --to-revision {}",
+                deletion.version.revision - 1
+            ),
+            None => "to remove it, use `trireme delete`".to_owned(),
+        };
+        return Err(nothing_to_undo(format!("{title} has not changed since it was created")).help(help));
+    }
+    Err(no_history(format!("the history has no earlier state of {title}")))
+}
+
+fn nothing_to_undo(message: String) -> Failure {
+    Failure::new(Exit::Conflict, message).id(ErrorId::NothingToUndo)
+}
+
+impl Undo<'_> {
+    /// Changes an object from `seen` to `wanted`. Fails if a user has changed it meanwhile; a new status does not matter.
+    async fn revert(&self, place: &ResourceRef, seen: &Object, wanted: &Object) -> Result<()> {
+        let (title, patch) = (seen.title(), between(&chosen(seen), &chosen(wanted)));
+        let (mut live, mut attempt) = (seen.clone(), 0);
+        let changed = loop {
+            match self
+                .resources
+                .patch_live(place, &live, patch.clone(), &self.options)
+                .await
+            {
+                Err(error) if error.is_conflict() && attempt < limits::CONFLICT_RETRIES => attempt += 1,
+                other => break other?,
+            }
+            live = self.resources.get(place).await?;
+            if live.uid() != seen.uid() || chosen(&live) != chosen(seen) {
+                let failure = Failure::new(Exit::Conflict, format!("{title} was changed during the undo"));
+                let help = format!("see `trireme history {title}` before you repeat it");
+                return Err(failure.id(ErrorId::ObjectChanged).help(help).into());
+            }
+        };
+        warn_all(&changed.warnings);
+        let done = if changed.changed { "reverted" } else { "unchanged" };
+        say(format!("{title} {done}{}", self.suffix))?;
+        let mut table = Table::new(["Field", "Change"]);
+        for difference in chosen_differences(&live, &changed.object) {
+            table.row([format!("  {}", difference.path), difference.values_text()]);
+        }
+        print(&table.render(false))
+    }
+
+    /// Creates a deleted object again. It gets a new uid, and no owner, because the old one may be gone.
+    async fn create(&self, resource: &ApiResource, old: &Object) -> Result<()> {
+        let object = Object::new(without_assignments(old.value()))?;
+        let place = reference(resource, old.namespace(), "");
+        let created = self.resources.create(&place, &object, &self.options).await?;
+        warn_all(&created.warnings);
+        let volume = old.text("/spec/volumeName");
+        if resource.plural == "persistentvolumeclaims" && !volume.is_empty() {
+            warn(format!(
+                "{} gets a new, empty volume; its data is in persistentvolume/{volume}, if that was retained",
+                old.title()
+            ));
+        }
+        say(format!("{} restored{}", old.title(), self.suffix))
+    }
+}

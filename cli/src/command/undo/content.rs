@@ -1,0 +1,169 @@
+//! Restores the objects that were deleted with a namespace or a CustomResourceDefinition.
+
+use anyhow::{Context, Result};
+use tokio::time::{Instant, sleep};
+use trireme_client::ClientError;
+use trireme_proto::v1::ApiResource;
+
+use super::Undo;
+use crate::holder::Holder;
+use crate::http::read_json;
+use crate::limits;
+use crate::object::Object;
+use crate::outcomes::Outcomes;
+use crate::output::say;
+use crate::resolve::{Discovery, api_version};
+
+/// Types that others need when they are created.
+const FIRST: [&str; 5] = [
+    "configmaps",
+    "persistentvolumeclaims",
+    "roles",
+    "secrets",
+    "serviceaccounts",
+];
+
+/// Types that need others, or that could refuse objects which were there before them.
+const LAST: [&str; 4] = ["endpoints", "pods", "limitranges", "resourcequotas"];
+
+impl Undo<'_> {
+    /// Creates the content that a holder had at `revision`, and leaves existing objects alone. One object's failure does not stop the
+    /// others. `existed` is true if the holder was there before this undo.
+    pub(super) async fn restore_content(&self, holder: Holder, name: &str, revision: i64, existed: bool) -> Result<()> {
+        let is_missing = self.options.dry_run && !existed;
+        if holder == Holder::Definition && is_missing {
+            return say("its objects would be restored, too");
+        }
+        let discovery = self.discovery_with(holder, name).await?;
+        let (mut kinds, namespace) = holder.content(name, &discovery);
+        kinds.sort_by_key(|kind| rank(&kind.plural));
+        let (mut outcomes, mut controlled) = (Outcomes::default(), 0);
+        for kind in kinds {
+            let listed = self.list_at(kind, namespace, revision).await;
+            let listed = listed.with_context(|| format!("cannot read the deleted {}", kind.plural));
+            for object in outcomes.note(listed)?.unwrap_or_default() {
+                if !object.text("/metadata/deletionTimestamp").is_empty() {
+                    continue;
+                }
+                if has_controller(&object) {
+                    controlled += 1;
+                } else if has_finished(&object) {
+                    say(format!(
+                        "{} left out: it had finished, and would run again",
+                        object.title()
+                    ))?;
+                } else if is_missing {
+                    // A server would refuse it, because its namespace is missing.
+                    say(format!("{} restored{}", object.title(), self.suffix))?;
+                } else {
+                    outcomes.note(self.create_missing(kind, &object).await)?;
+                }
+            }
+        }
+        if controlled > 0 {
+            say(format!(
+                "objects left out, because their controllers create new ones: {controlled}"
+            ))?;
+        }
+        outcomes.finish()
+    }
+
+    /// Returns the kinds of the cluster, once they include the one that a restored definition defines.
+    async fn discovery_with(&self, holder: Holder, name: &str) -> Result<Discovery> {
+        let deadline = Instant::now() + limits::NEW_KIND_TIMEOUT;
+        loop {
+            let discovery = self.session.discovery().await?;
+            if holder == Holder::Namespace || discovery.defined_by(name).is_some() {
+                return Ok(discovery);
+            }
+            anyhow::ensure!(
+                Instant::now() < deadline,
+                "the kind of {name} is not served, so its objects were not restored; see `trireme describe crd {name}`"
+            );
+            sleep(limits::NEW_KIND_POLL).await;
+        }
+    }
+
+    /// Creates an object, unless a controller has been faster.
+    async fn create_missing(&self, kind: &ApiResource, object: &Object) -> Result<()> {
+        match self.create(kind, object).await {
+            Err(error)
+                if error
+                    .downcast_ref::<ClientError>()
+                    .is_some_and(ClientError::is_already_exists) =>
+            {
+                Ok(())
+            }
+            created => created.with_context(|| format!("cannot restore {}", object.title())),
+        }
+    }
+
+    /// Lists objects as they were at a revision. Only the REST API can do that.
+    async fn list_at(&self, kind: &ApiResource, namespace: &str, revision: i64) -> Result<Vec<Object>> {
+        let (root, version) = (if kind.group.is_empty() { "api" } else { "apis" }, api_version(kind));
+        let scope = match namespace {
+            "" => String::new(),
+            namespace => format!("namespaces/{namespace}/"),
+        };
+        let path = format!(
+            "/{root}/{version}/{scope}{}?limit={}",
+            kind.plural,
+            limits::LIST_PAGE_ITEMS
+        );
+        let mut start = format!("resourceVersion={revision}&resourceVersionMatch=Exact");
+        let mut objects = Vec::new();
+        loop {
+            let page = read_json(self.session, &format!("{path}&{start}"), "application/json").await?;
+            for item in page["items"].as_array().into_iter().flatten() {
+                let mut item = item.clone();
+                item["apiVersion"] = version.as_str().into();
+                item["kind"] = kind.kind.as_str().into();
+                objects.push(Object::new(item)?);
+            }
+            match page["metadata"]["continue"].as_str() {
+                None | Some("") => return Ok(objects),
+                Some(token) => start = format!("continue={token}"),
+            }
+        }
+    }
+}
+
+/// Returns the place of a type in the order of creation.
+fn rank(plural: &str) -> usize {
+    match LAST.iter().position(|last| *last == plural) {
+        Some(position) => 2 + position,
+        None => usize::from(!FIRST.contains(&plural)),
+    }
+}
+
+fn has_controller(object: &Object) -> bool {
+    let mut owners = object.list("/metadata/ownerReferences").iter();
+    owners.any(|owner| owner["controller"] == true)
+}
+
+fn has_finished(object: &Object) -> bool {
+    match (object.api_version(), object.kind()) {
+        ("v1", "Pod") => matches!(object.text("/status/phase"), "Succeeded" | "Failed"),
+        ("batch/v1", "Job") => object.list("/status/conditions").iter().any(|condition| {
+            matches!(condition["type"].as_str(), Some("Complete" | "Failed")) && condition["status"] == "True"
+        }),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_finished_job_does_not_run_again() {
+        for (condition, expected) in [("Complete", true), ("Failed", true), ("Suspended", false)] {
+            let status = json!({"conditions": [{"type": condition, "status": "True"}]});
+            let job = Object::new(json!({"apiVersion": "batch/v1", "kind": "Job", "status": status}));
+            assert_eq!(has_finished(&job.unwrap()), expected, "{condition}");
+        }
+    }
+}
