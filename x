@@ -7,8 +7,14 @@
 #   ./x test                                    everything that must pass before a change lands
 #   ./x fix                                     format, and apply the fixes that lints suggest
 #   ./x build                                   the release binary and the example images
-#   ./x package                                 a .deb, and a .tar.gz for machines without a network, in target/package
-#   ./x soak [--minutes N]                      all long tests, one after the other; the next four run one each
+#   ./x package [--native]                      .deb, .rpm, container image and .tar.gz in target/package, for glibc 2.28 and
+#                                               later; with --native, for this distribution only
+#   ./x day-two [STEP...] [--previous PROGRAM]  three machines from the packages: upgrade, gameday, downgrade, replace, rotate,
+#                                               restore and uninstall, while clients write and leaders die; needs root. With
+#                                               --systemd, they boot a fresh Debian, run containers, and one reboots
+#   ./x soak [--minutes N]                      all long tests, one after the other; the next six run one each
+#   ./x apps [APPLICATION...] [--minutes N | --plant]
+#                                               real applications under updates and faults, and a search for leaks; needs root
 #   ./x chaos [--kills N] [--mode kill|stop]    kill leaders for longer than the tests do
 #   ./x linear [--peer etcd|trireme] [--fault F] [--rounds N | --seconds N] [--seed S]
 #                                               check etcd's API for linearizability under faults; --regressions: old bugs
@@ -16,11 +22,16 @@
 #                                               servers on a simulated network, clock and disk; a seed repeats a run
 #   ./x fuzz [TARGET|all] [--seconds N] [--seed S] [--input FILE]
 #                                               give the decoders invalid input; without a target, list the targets
+#   ./x operators [PRODUCT...]                  nine operators, installed by Helm and kubectl, while leaders are killed; needs root
+#   ./x dashboards CHECKOUT [--keep]            run each query of a checkout of kube-prometheus against a cluster; needs root
+#   ./x page [SPEC...]                          the web page in Chromium, against a cluster under load
 #   ./x bench basics                            the basic measurements in docs/BENCHMARKS.md
 #   ./x bench api [--quick]                     the API with 5,000 nodes and 150,000 pods
+#   ./x bench extension [--quick]               100,000 custom objects, 300 definitions, rules in CEL
 #   ./x bench schedule [--quick] [--only PART]  scheduler and controllers with 5,000 hollow nodes
 #   ./x bench network [--quick]                 changes of 44,000 services on their way to the nodes' kernels
 #   ./x bench node [--quick]                    what the agent adds to the times of containerd; needs root
+#   ./x bench page [--quick]                    the web page with 5,000 nodes, 50,000 pods and 2,000 changes a second
 #   ./x bench store [--quick] [--only GROUP]    the store compared with Debian's etcd
 #   ./x new kind NAME [GROUP/]VERSION | controller KIND    make the files of a new kind or controller
 #   ./x setup                                   install missing packages and Rust
@@ -91,14 +102,54 @@ build_images() {
 
 build_release() {
     setup
-    say "building target/release/trireme (the first time takes 12 minutes on two cores)"
+    deploy/build/page.sh
+    say "building target/release/trireme (the first time takes 20 to 45 minutes on two cores)"
     cargo build --locked --release --package trireme
+    build_images target/release/trireme
+}
+
+# The program of the packages. It has its own compilers, so it shares nothing with other builds.
+build_portable() {
+    local target=$PWD/target/portable
+    setup
+    deploy/build/page.sh
+    deploy/build/portable.sh deploy/build/rocksdb.sh "$target/rocksdb"
+    say "building target/portable/release/trireme"
+    ROCKSDB_LIB_DIR=$target/rocksdb/lib ROCKSDB_INCLUDE_DIR=$target/rocksdb/include \
+        deploy/build/portable.sh cargo build --locked --release --package trireme --target-dir "$target"
+    deploy/package/check-portable.sh "$target/release/trireme"
+    build_images target/portable/release/trireme
+}
+
+install_package_tools() {
+    install_packages <<<$'dpkg-deb dpkg\nrpmbuild rpm\nreadelf binutils'
+}
+
+package() {
+    local program
+    install_package_tools
+    case "$*" in
+        "") program=target/portable/release/trireme; build_portable ;;
+        --native) program=target/release/trireme; build_release ;;
+        *) die "unknown argument '$*': usage: ./x package [--native]" ;;
+    esac
+    deploy/package/check-page.sh "$program"
+    deploy/package/build.sh "$program" "$IMAGE_DIR" target/package
+}
+
+# One build for both, so that the crates which they share are compiled once.
+build_bench() {
+    setup
+    deploy/build/page.sh
+    say "building target/release/trireme and the benchmarks"
+    cargo build --locked --release --package trireme --package trireme-bench
     build_images target/release/trireme
 }
 
 # The program for `./x up`: built in half the time, and less optimised.
 build_up() {
     setup
+    deploy/build/page.sh || say "the web page could not be built; the cluster runs without it"
     say "building target/up/trireme"
     build_with_progress --profile up --package trireme
     build_images target/up/trireme
@@ -173,8 +224,15 @@ lints() {
     step "lints" cargo clippy "${TEST_BUILD[@]}" --all-targets --quiet -- -D warnings
 }
 
+# Runs tests, and ends with a digest of the failed ones. An error's backtrace would show only frames of the async runtime.
 nextest() {
-    cargo nextest run "${TEST_BUILD[@]}" --cargo-quiet "$@"
+    local report=target/nextest/default/junit.xml code=0
+    rm -f "$report"
+    # The servers of the tests would wait for the disk while the kernel writes the build's files.
+    sync --file-system .
+    RUST_LIB_BACKTRACE=0 cargo nextest run "${TEST_BUILD[@]}" --cargo-quiet "$@" || code=$?
+    [ "$code" -eq 0 ] || [ ! -s "$report" ] || python3 tests/failures.py "$report" >&2 || true
+    return "$code"
 }
 
 # The nextest filter for the packages that differ from the branch upstream, and for all that depend on them.
@@ -226,6 +284,7 @@ build_program() {
     warnings=$(cargo build --locked --quiet --package trireme --package trireme-third-party 2>&1) || die "$warnings"
     [ -z "$warnings" ] || die "warnings without the feature \`faults\`:"$'\n'"$warnings"
     ! cmp --silent target/debug/trireme target/faults/trireme || die "the program and the one that can be broken are the same"
+    deploy/package/check-page.sh target/debug/trireme
 }
 
 # Programs of others that tests use. What cannot be installed is told by the tests as not tested.
@@ -233,8 +292,10 @@ install_judges() {
     command -v apt-get >/dev/null || return 0
     (install_packages <<<$'etcd etcd-server\netcdctl etcd-client') ||
         say "etcd and etcdctl could not be installed: what needs them is not tested"
-    (install_packages <<<$'python3 python3\n/usr/lib/python3*/ensurepip/__init__.py python3-venv') ||
+    (install_packages <<<$'python3 python3\n/usr/lib/python3*/ensurepip/__init__.py python3-venv\nopenssl openssl') ||
         say "Python could not be installed: what needs it is not tested"
+    (install_packages <<<$'prometheus prometheus\npromtool prometheus') ||
+        say "Prometheus could not be installed: what needs it is not tested"
 }
 
 test_all() {
@@ -242,10 +303,12 @@ test_all() {
     install_test_packages
     install_cargo_tool cargo-nextest
     install_cargo_tool cargo-deny
+    install_package_tools
     install_judges
     export TRIREME_REQUIRE_CONTAINERD=${TRIREME_REQUIRE_CONTAINERD:-$([ "$(id -u)" -eq 0 ] && echo 1 || echo 0)}
     # Clients of the Kubernetes API that the tests fetch by themselves, and tell as not tested where they cannot be had.
     export TRIREME_REQUIRE_CLIENTS=${TRIREME_REQUIRE_CLIENTS:-$([ "${CI:-}" = true ] && [ "$(id -u)" -eq 0 ] && echo 1 || echo 0)}
+    step "web page: build, types, format, unit tests, size" deploy/build/page.sh check
     lints
     step "documentation" env RUSTDOCFLAGS="-D warnings" cargo doc "${TEST_BUILD[@]}" --no-deps --quiet
     step "licences and sources" cargo deny --locked --log-level error check bans licenses sources
@@ -257,7 +320,7 @@ test_all() {
     summary
 }
 
-# All long runs, one after the other, each for a quarter of the time. One that finds something does not keep the others.
+# All long runs, one after the other, each for a fifth of the time, and then the operators. One that finds something does not keep the others.
 soak() {
     local minutes=60 share targets found=()
     if [ "${1:-}" = --minutes ]; then
@@ -265,13 +328,19 @@ soak() {
         shift 2
     fi
     [ $# -eq 0 ] || die "unknown argument '$1': usage: ./x soak [--minutes N]"
-    share=$((minutes * 60 / 4))
+    share=$((minutes * 60 / 5))
     build_release
     long_run sim --seconds "$share" || found+=(sim)
     long_run linear --seconds "$share" || found+=(linear)
     chaos_for "$share" || found+=(chaos)
+    (apps --minutes "$((share / 60 + 1))") || found+=(apps)
     targets=$(fuzz | wc -l)
     fuzz all --seconds "$((share / targets + 1))" || found+=(fuzz)
+    if [ "$(id -u)" -eq 0 ]; then
+        operators || found+=(operators)
+    else
+        say "not tested: the operators need root"
+    fi
     [ "${#found[@]}" -eq 0 ] || die "broken: ${found[*]}; the output above says how to repeat it"
     say "nothing was found in $minutes minutes"
 }
@@ -288,6 +357,43 @@ long_run() {
     cargo run --locked --profile sim --quiet --package trireme-tests --features faults --bin soak -- "$@"
 }
 
+operators() {
+    install_packages <<<$'/usr/bin/python3 python3\n/usr/lib/python3*/ensurepip/__init__.py python3-venv'
+    tests/operators/run target/release/trireme "$IMAGE_DIR" "$@"
+}
+
+apps() {
+    install_packages <<<$'python3 python3\nmkfs.ext4 e2fsprogs'
+    as_root tests/apps/run.py --trireme target/release/trireme "$@"
+}
+
+day_two() {
+    build_release
+    install_package_tools
+    install_packages <<<"python3 python3"
+    [[ " $* " != *" --systemd "* ]] || install_packages <<<"debootstrap debootstrap"
+    as_root tests/day_two/run.py --trireme target/release/trireme "$@"
+}
+
+dashboards() {
+    [ -d "${1:-}/manifests" ] ||
+        die "usage: ./x dashboards CHECKOUT, with a clone of https://github.com/prometheus-operator/kube-prometheus"
+    build_release
+    install_packages <<<$'prometheus prometheus\n/usr/bin/python3 python3\n/usr/lib/python3/dist-packages/yaml python3-yaml'
+    as_root /usr/bin/python3 -B tests/monitoring/dashboards.py --trireme target/release/trireme --images "$IMAGE_DIR" "$@"
+}
+
+# Runs the page's `test` or `bench` in a browser.
+page() {
+    build_release
+    install_packages <<<$'chromium chromium\ntop procps\nvi vim-tiny\n/usr/share/fonts/truetype/dejavu fonts-dejavu-core'
+    if [ "$*" = "bench --quick" ]; then
+        PAGE_NODES=500 PAGE_PODS=5000 PAGE_CHANGES=200 PAGE_ROUNDS=2 deploy/build/page.sh bench
+    else
+        deploy/build/page.sh "$@"
+    fi
+}
+
 fuzz() {
     # Not optimised, so that numbers that overflow are found, too.
     cargo run --locked --quiet --package trireme-fuzz --bin fuzz -- "$@"
@@ -298,11 +404,8 @@ command=${1:-help}
 case "$command" in
     setup) setup ;;
     build) build_release ;;
-    package)
-        build_release
-        install_packages <<<$'dpkg-shlibdeps dpkg-dev\ndpkg-deb dpkg'
-        deploy/package/build.sh target/release/trireme "$IMAGE_DIR" target/package
-        ;;
+    package) package "$@" ;;
+    day-two) day_two "$@" ;;
     up)
         build_up
         exec target/up/trireme up --image-dir "$IMAGE_DIR" --filename examples/hello.yaml "$@"
@@ -319,6 +422,10 @@ case "$command" in
         cargo clippy --locked --workspace --all-features --all-targets --fix --allow-dirty --allow-staged
         ;;
     soak) soak "$@" ;;
+    apps)
+        build_release
+        apps "$@"
+        ;;
     chaos)
         build_release
         long_run chaos "$@"
@@ -336,10 +443,17 @@ case "$command" in
         setup
         fuzz "$@"
         ;;
-    bench)
+    operators)
         build_release
+        operators "$@"
+        ;;
+    dashboards) dashboards "$@" ;;
+    page) page test "$@" ;;
+    bench)
+        [ "${1:-}" != page ] || { page bench "${@:2}"; exit; }
+        build_bench
         [ "${1:-}" != store ] || install_packages <<<"etcd etcd-server"
-        exec cargo run --locked --release --quiet --package trireme-bench --bin bench -- --trireme target/release/trireme "$@"
+        exec target/release/bench --trireme target/release/trireme "$@"
         ;;
     new) exec deploy/new/new.sh "$@" ;;
     help | -h | --help) sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//;p}' "$0" ;;

@@ -10,6 +10,8 @@
 # `unity` build does with all of them, which takes a third of the time.
 #
 # The cache key names everything that changes the archive: the crate's version, the compiler and the flags.
+#
+#   rocksdb.sh [LINK]      another place for the link, if the variable CXX names another compiler
 set -euo pipefail
 
 ROCKSDB_CRATE_VERSION=0.25.0
@@ -23,13 +25,15 @@ esac
 
 checkout=$(cd "$(dirname "$0")/../.." && pwd)
 cache_root=${TRIREME_CACHE_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/trireme}
-key=$(printf '%s\n' "$ROCKSDB_CRATE_VERSION" "$CPU_FLAGS" "$(c++ -dumpfullversion -dumpversion)" "$(uname -m)" |
+key=$(printf '%s\n' "$ROCKSDB_CRATE_VERSION" "$CPU_FLAGS" "$(${CXX:-c++} -dumpfullversion -dumpversion)${CXX:-}" "$(uname -m)" |
     sha256sum | cut -c1-16)
 cache="$cache_root/rocksdb-$ROCKSDB_CRATE_VERSION-$key"
 
+link=${1:-$checkout/.cargo/rocksdb}
+
 link_into_checkout() {
-    mkdir -p "$checkout/.cargo"
-    ln -sfn "$cache" "$checkout/.cargo/rocksdb"
+    mkdir -p "$(dirname "$link")"
+    ln -sfn "$cache" "$link"
 }
 
 if [ -f "$cache/lib/librocksdb.a" ]; then

@@ -97,10 +97,10 @@ new_kind() {
 Made the kind $kind of $api_version. Next:
   1. $proto: add the fields, with the numbers and names of Kubernetes if it has the kind.
   2. $LOGIC/src/kinds/$file.rs: check the plural name and the scope, and add defaults, validation and columns.
-     With a status, add "status" to the subresources, and the line spec_and_status!();
+     With a status, add "status" to the subresources, import super::spec_and_status, and add the line spec_and_status!();
   3. $data: give an example, and a change that makes it invalid.
   4. UPDATE_EXPECT=1 cargo test -p trireme-logic kinds   notes the stored form in that file.
-     cargo test -p trireme-proto                         compares the fields with those of Kubernetes.
+     cargo test -p trireme-proto                         compares names and types with those of Kubernetes, but not the numbers.
 CONTRIBUTING.md explains the steps.
 EOF
 }
@@ -123,7 +123,7 @@ new_controller() {
     cat <<EOF
 Made a controller of $kind. Next:
   1. $LOGIC/src/controllers/$file.rs: give it the name that kube-controller-manager uses, if there is one. Name the keys that a
-     change concerns, and write reconcile and its tests.
+     change concerns, and write reconcile and its tests. flow_schema.rs beside it is a short model.
   2. docs/CONTROLLERS.md: add a row with this name, or say in it what the controller does now.
   3. cargo test -p trireme-logic controllers
 EOF

@@ -29,12 +29,21 @@ pub fn describe() -> String {
 
 /// Returns the resident memory of a process, in bytes.
 pub fn resident_bytes(pid: i64) -> Result<u64> {
+    memory_bytes(pid, "VmRSS:")
+}
+
+/// Returns the resident memory of a process without the pages of files, such as its program, in bytes.
+pub fn private_bytes(pid: i64) -> Result<u64> {
+    memory_bytes(pid, "RssAnon:")
+}
+
+fn memory_bytes(pid: i64, field: &str) -> Result<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).with_context(|| format!("process {pid}"))?;
     let kib: u64 = status
         .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))
+        .find_map(|line| line.strip_prefix(field))
         .and_then(|rest| rest.split_whitespace().next())
-        .context("no VmRSS")?
+        .with_context(|| format!("process {pid} has no {field}"))?
         .parse()?;
     Ok(kib << 10)
 }

@@ -1,11 +1,14 @@
-//! `./x bench basics`, `api`, `network`, `node`, `schedule` and `store`: run benchmarks, print the results, and write docs/BENCHMARKS.md.
+//! `./x bench basics`, `api`, `extension`, `network`, `node`, `schedule` and `store`: run benchmarks, print the results, and write docs/BENCHMARKS.md.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand};
 use trireme_bench::{
-    api::{self, ApiOptions},
+    api::{
+        self, ApiOptions,
+        extension::{self, ExtensionOptions},
+    },
     basics, machine,
     network::{self, NetworkOptions},
     node::{self, NodeOptions},
@@ -17,6 +20,8 @@ use trireme_tests::harness::etcd::Peer;
 
 /// Heading of the API's results in docs/BENCHMARKS.md.
 const API_HEADING: &str = "## The API of a large cluster";
+/// Heading of the results for custom resources in docs/BENCHMARKS.md.
+const EXTENSION_HEADING: &str = "## Custom resources";
 /// Heading of the network's results in docs/BENCHMARKS.md.
 const NETWORK_HEADING: &str = "## The network of 44,000 services";
 /// Heading of the agent's results in docs/BENCHMARKS.md.
@@ -59,6 +64,15 @@ enum Suite {
         /// Number of pods
         #[arg(long)]
         pods: Option<usize>,
+        /// Also replace the results on this page
+        #[arg(long)]
+        write: Option<PathBuf>,
+    },
+    /// 100,000 custom objects beside built-in ones, 300 definitions at once, rules in CEL, admission
+    Extension {
+        /// Smaller sizes, for one minute
+        #[arg(long)]
+        quick: bool,
         /// Also replace the results on this page
         #[arg(long)]
         write: Option<PathBuf>,
@@ -155,6 +169,9 @@ async fn main() -> Result<()> {
             options.pods = pods.unwrap_or(options.pods);
             run_api(&options, write.as_deref()).await
         }
+        Suite::Extension { quick, write } => {
+            run_extension(&ExtensionOptions::new(arguments.trireme, quick), write.as_deref()).await
+        }
         Suite::Network { quick, write } => {
             run_network(&NetworkOptions::new(arguments.trireme, quick), write.as_deref()).await
         }
@@ -199,12 +216,18 @@ async fn run_api(options: &ApiOptions, write: Option<&Path>) -> Result<()> {
         machine::describe(),
         report::markdown(&figures)
     );
-    println!("{text}");
-    if let Some(path) = write {
-        let page = std::fs::read_to_string(path).unwrap_or_else(|_| "# Benchmarks\n".to_owned());
-        std::fs::write(path, with_section(&page, API_HEADING, &text))?;
-    }
-    Ok(())
+    publish(write, API_HEADING, &text)
+}
+
+async fn run_extension(options: &ExtensionOptions, write: Option<&Path>) -> Result<()> {
+    let figures = extension::run(options).await?;
+    let text = format!(
+        "Measured by `./x bench extension`: three servers on one disk, every write synced, load over REST from a process on the \
+         same machine. Values in brackets are those of PodTemplates with the same content. On {}.\n\n{}",
+        machine::describe(),
+        report::markdown(&figures)
+    );
+    publish(write, EXTENSION_HEADING, &text)
 }
 
 async fn run_network(options: &NetworkOptions, write: Option<&Path>) -> Result<()> {
@@ -215,12 +238,7 @@ async fn run_network(options: &NetworkOptions, write: Option<&Path>) -> Result<(
         machine::describe(),
         report::markdown(&figures)
     );
-    println!("{text}");
-    if let Some(path) = write {
-        let page = std::fs::read_to_string(path).unwrap_or_else(|_| "# Benchmarks\n".to_owned());
-        std::fs::write(path, with_section(&page, NETWORK_HEADING, &text))?;
-    }
-    Ok(())
+    publish(write, NETWORK_HEADING, &text)
 }
 
 async fn run_node(options: &NodeOptions, write: Option<&Path>) -> Result<()> {
@@ -231,12 +249,7 @@ async fn run_node(options: &NodeOptions, write: Option<&Path>) -> Result<()> {
         machine::describe(),
         report::markdown(&figures)
     );
-    println!("{text}");
-    if let Some(path) = write {
-        let page = std::fs::read_to_string(path).unwrap_or_else(|_| "# Benchmarks\n".to_owned());
-        std::fs::write(path, with_section(&page, NODE_HEADING, &text))?;
-    }
-    Ok(())
+    publish(write, NODE_HEADING, &text)
 }
 
 async fn run_schedule(options: &ScheduleOptions, write: Option<&Path>) -> Result<()> {
@@ -248,12 +261,7 @@ async fn run_schedule(options: &ScheduleOptions, write: Option<&Path>) -> Result
         machine::describe(),
         report::markdown(&figures)
     );
-    println!("{text}");
-    if let Some(path) = write {
-        let page = std::fs::read_to_string(path).unwrap_or_else(|_| "# Benchmarks\n".to_owned());
-        std::fs::write(path, with_section(&page, SCHEDULE_HEADING, &text))?;
-    }
-    Ok(())
+    publish(write, SCHEDULE_HEADING, &text)
 }
 
 async fn run_store(trireme: PathBuf, arguments: StoreArguments) -> Result<()> {
@@ -282,11 +290,7 @@ async fn run_store(trireme: PathBuf, arguments: StoreArguments) -> Result<()> {
         println!("{}\n", notes.join("\n"));
         markdown.push_str(&format!("\n{}\n", notes.join("\n")));
     }
-    println!("{markdown}");
-    if let Some(path) = &arguments.write {
-        let page = std::fs::read_to_string(path).unwrap_or_else(|_| "# Benchmarks\n".to_owned());
-        std::fs::write(path, with_section(&page, STORE_HEADING, &markdown))?;
-    }
+    publish(arguments.write.as_deref(), STORE_HEADING, &markdown)?;
     ensure!(
         report.failures.is_empty(),
         "not measured:\n{}",
@@ -322,6 +326,14 @@ fn etcd_version(program: &Path) -> Result<String> {
     let text = String::from_utf8_lossy(&output.stdout);
     let version = text.lines().next().unwrap_or_default();
     Ok(version.replace("etcd Version:", "etcd"))
+}
+
+/// Prints results, and writes them under a heading of the page at `path`.
+fn publish(path: Option<&Path>, heading: &str, text: &str) -> Result<()> {
+    println!("{text}");
+    let Some(path) = path else { return Ok(()) };
+    let page = std::fs::read_to_string(path).unwrap_or_else(|_| "# Benchmarks\n".to_owned());
+    std::fs::write(path, with_section(&page, heading, text)).with_context(|| format!("writing {}", path.display()))
 }
 
 /// Replaces the section under a heading, or adds it at the end.

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
-use trireme_tests::harness::{Cluster, ClusterOptions, PATIENCE, poll_until};
+use trireme_tests::harness::{Cluster, ClusterOptions, PATIENCE, poll_until, wait_until};
 
 use crate::compat::kubectl::Kubectl;
 
@@ -157,17 +157,22 @@ async fn remove(kubectl: &Kubectl, server: &str) -> Result<()> {
     kubectl
         .ok(&format!("{server} delete {definition} --timeout=60s"))
         .await?;
-    let gone = kubectl.run(&format!("{server} get crontabs"), "").await?;
     // kubectl may still have the kind in its cache.
     let words = [
         "the server doesn't have a resource type",
         "the server could not find the requested resource",
     ];
-    ensure!(
-        gone.code != 0 && words.iter().any(|words| gone.stderr.contains(words)),
-        "{}",
-        gone.stderr
-    );
+    // A server learns of the deletion by a watch, as kubectl does.
+    wait_until("the server to drop the kind", PATIENCE, || async {
+        let gone = kubectl.run(&format!("{server} get crontabs"), "").await?;
+        ensure!(
+            gone.code != 0 && words.iter().any(|words| gone.stderr.contains(words)),
+            "{}",
+            gone.stderr
+        );
+        Ok(true)
+    })
+    .await?;
     kubectl.ok_with(&format!("{server} create -f -"), DEFINITION).await?;
     kubectl
         .ok(&format!(

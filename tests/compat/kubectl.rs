@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tokio::{io::AsyncWriteExt, process::Command};
-use trireme_tests::harness::Cluster;
+use trireme_tests::harness::{self, Cluster, poll_until, wait_until};
 
 use crate::compat::{
     expectation::expect,
@@ -36,9 +36,10 @@ kubectl() { command "$PROGRAM" "$@"; }
 trireme() { command "$PROGRAM" "$@"; }
 first_line() { exec 3< <(exec "$PROGRAM" "${@:2}" 2>&"${ERRORS:-2}"); head -n 1 <&3; kill $!; }
 interrupted() {
-    mkfifo "$HOME/pipe"; exec 3<>"$HOME/pipe"; rm "$HOME/pipe"
-    env "$PROGRAM" "${@:2}" >&3 &
-    until read -r -t 1 line <&3 || ! kill -0 $!; do :; done 2>/dev/null
+    mkfifo "$HOME/pipe"
+    env "$PROGRAM" "${@:2}" >"$HOME/pipe" &
+    exec 3<"$HOME/pipe"; rm "$HOME/pipe"
+    read -r line <&3
     echo "$line"
     while kill -INT $!; do sleep 0.1; done 2>/dev/null
     wait $!
@@ -214,6 +215,24 @@ impl Kubectl {
             return Ok(());
         }
         expect(&stdout, expected).with_context(|| format!("kubectl {command}"))
+    }
+
+    /// Repeats a command until it succeeds with this output. For results that a controller or an agent makes later.
+    pub(crate) async fn says_soon(&self, command: &str, expected: &str) -> Result<()> {
+        wait_until(command, harness::PATIENCE, || async {
+            self.says(command, expected).await.map(|()| true)
+        })
+        .await
+    }
+
+    /// Repeats a command until it succeeds and its output contains a text. Returns the output.
+    pub(crate) async fn shows_soon(&self, command: &str, text: &str) -> Result<String> {
+        poll_until(command, harness::PATIENCE, || async {
+            let output = self.ok(command).await?;
+            ensure!(output.contains(text), "{text:?} is not in: {output}");
+            Ok(Some(output))
+        })
+        .await
     }
 
     /// Runs a command that must fail with this error.

@@ -11,5 +11,7 @@ mod kube_rs;
 pub(crate) mod kubectl;
 mod manifests;
 mod needed;
+mod prometheus;
 mod python;
+mod s3;
 mod verbs;

@@ -39,7 +39,11 @@ fn scripts() -> PathBuf {
 
 /// Returns the interpreter of the environment.
 async fn interpreter() -> Result<PathBuf> {
-    let requirements = scripts().join("requirements.txt");
+    interpreter_with(scripts().join("requirements.txt")).await
+}
+
+/// Returns the interpreter of an environment with the packages in a file.
+pub(super) async fn interpreter_with(requirements: PathBuf) -> Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
     std::fs::read(&requirements)?.hash(&mut hasher);
     // An environment works only with the Python version that created it.
@@ -87,13 +91,14 @@ async fn script(python: &Path, cluster: &Cluster, name: &str, arguments: &[Strin
     Ok(())
 }
 
+/// Also runs the conformance specs of `sig-api-machinery`, which have their names in `python/machinery/`.
 #[tokio::test]
 async fn pythons_typed_and_dynamic_clients() -> Result<()> {
     let Some(python) = unless_missing("Python's client", interpreter().await)? else {
         return Ok(());
     };
     let cluster = with_agents(1).await?;
-    for name in ["typed.py", "dynamic.py"] {
+    for name in ["typed.py", "dynamic.py", "machinery"] {
         cluster.with_logs(script(&python, &cluster, name, &[], PATIENCE).await)?;
     }
     Ok(())

@@ -155,15 +155,9 @@ async fn lose_a_node(cluster: &Cluster) -> Result<()> {
         Ok(true)
     })
     .await?;
-    let back = cluster
-        .until("the node to be ready", &["node/node-2"], |node| {
-            condition(node, "Ready") == "True"
-        })
-        .await?;
-    ensure!(
-        back.pointer("/spec/taints").is_none_or(|taints| taints == &json!([])),
-        "{back:#}"
-    );
+    // The taints go after the condition has changed.
+    let is_back = |node: &Value| condition(node, "Ready") == "True" && node["spec"]["taints"][0].is_null();
+    cluster.until("the node to be ready", &["node/node-2"], is_back).await?;
 
     delete_a_living_node(cluster).await?;
 

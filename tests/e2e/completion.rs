@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use tokio::process::Command;
-use trireme_tests::harness::{Cluster, ClusterOptions};
+use trireme_tests::harness::{Cluster, ClusterOptions, PATIENCE, wait_until};
 
 /// Loads the completion script, and completes the line in `$LINE` as bash does.
 const SCRIPT: &str = r#"
@@ -14,7 +14,7 @@ printf '%s|' "${COMPREPLY[@]}"
 "#;
 
 /// A custom kind and an object of it, in one manifest.
-const SHIPS: &str = r#"
+pub(super) const SHIPS: &str = r#"
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: ships.example.com}
@@ -94,18 +94,20 @@ async fn names_of_the_cluster_are_completed() -> Result<()> {
         ("trireme rollout stat", "status |"),
         ("trireme get cm --no-head", "--no-headers |"),
     ] {
-        let mut bash = Command::new("bash");
-        bash.args(["-c", SCRIPT])
-            .env("PROGRAM", cluster.command().as_std().get_program())
-            .env("KUBECONFIG", cluster.kubeconfig())
-            .env("LINE", line);
-        let output = bash.output().await?;
-        let completed = String::from_utf8_lossy(&output.stdout);
-        let errors = String::from_utf8_lossy(&output.stderr);
-        ensure!(
-            completed == expected,
-            "{line}: {completed} instead of {expected}\n{errors}"
-        );
+        // Completion gives up after 900 ms, and then offers no names.
+        wait_until(line, PATIENCE, || async {
+            let mut bash = Command::new("bash");
+            bash.args(["-c", SCRIPT])
+                .env("PROGRAM", cluster.command().as_std().get_program())
+                .env("KUBECONFIG", cluster.kubeconfig())
+                .env("LINE", line);
+            let output = bash.output().await?;
+            let completed = String::from_utf8_lossy(&output.stdout);
+            let errors = String::from_utf8_lossy(&output.stderr);
+            ensure!(completed == expected, "{completed} instead of {expected}\n{errors}");
+            Ok(true)
+        })
+        .await?;
     }
     Ok(())
 }

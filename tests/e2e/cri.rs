@@ -14,12 +14,16 @@ use trireme_tests::harness::{Cluster, ClusterOptions, PATIENCE, Runtime, poll_un
 
 use crate::e2e::{
     agents::{a_pod_ends_gracefully, agents_adopt, crashes_are_backed_off},
+    in_pod::a_client_outlives_key_and_leader,
     manifests::{cluster_with_hello, two_containers},
     workloads::workloads_do_their_work,
 };
 
 /// Environment variable. `1` makes these tests required.
 const REQUIRED: &str = "TRIREME_REQUIRE_CONTAINERD";
+
+/// Beginning of the name of a service table's lock file.
+const LOCK_PREFIX: &str = "trireme-services-";
 
 /// Returns true if this machine can run containers.
 pub(crate) fn possible() -> bool {
@@ -72,6 +76,7 @@ async fn containers_outlive_their_agent() -> Result<()> {
     let before = Traces::of_machine()?;
     let cluster = cluster_with_hello(in_containers()).await?;
     cluster.with_logs(agents_adopt(&cluster).await)?;
+    cluster.with_logs(a_client_outlives_key_and_leader(&cluster).await)?;
     everything_goes_with_the_cluster(cluster, &before).await
 }
 
@@ -91,7 +96,7 @@ async fn addresses_answer(cluster: &Cluster) -> Result<()> {
         let prefix = range.strip_suffix("0/24").context("the range is a /24")?;
         ensure!(address.starts_with(prefix), "{address} is not in {range}");
         addresses.insert(address);
-        let answer = http_get(&format!("{address}:8080")).await?;
+        let answer = first_answer(&format!("{address}:8080")).await?;
         let name = text(pod, "/metadata/name");
         ensure!(
             answer.starts_with("HTTP/1.1 200 ") && answer.contains(name),
@@ -178,6 +183,14 @@ pub(crate) async fn http_get(address: &str) -> Result<String> {
         .with_context(|| format!("asking {address}"))
 }
 
+/// Like [`http_get`], but waits for the server. A pod without a probe is ready before its program listens.
+async fn first_answer(address: &str) -> Result<String> {
+    poll_until("the container to serve", PATIENCE, || async {
+        http_get(address).await.map(Some)
+    })
+    .await
+}
+
 /// Two containers share the pod's address, each with its own port, in the network namespace of the pause container.
 async fn containers_of_a_pod_share_its_network(cluster: &Cluster) -> Result<()> {
     cluster.apply(&two_containers("two").to_string()).await?;
@@ -187,10 +200,7 @@ async fn containers_of_a_pod_share_its_network(cluster: &Cluster) -> Result<()> 
     let pod = cluster.json(&["get", "pod/two"]).await?;
     let address = text(&pod, "/status/podIP");
     for port in [8081, 8082] {
-        let answer = poll_until("the container to serve", PATIENCE, || async {
-            Ok(Some(http_get(&format!("{address}:{port}")).await?))
-        })
-        .await?;
+        let answer = first_answer(&format!("{address}:{port}")).await?;
         ensure!(answer.contains("Hello from two!"), "{answer:?}");
     }
     let unnamed = cluster.run(&["logs", "two"]).await?;
@@ -198,8 +208,10 @@ async fn containers_of_a_pod_share_its_network(cluster: &Cluster) -> Result<()> 
         unnamed.code == 0 && unnamed.stderr.contains("out of: first, second"),
         "{unnamed:?}"
     );
-    let log = cluster.ok(&["logs", "two", "-c", "second"]).await?;
-    ensure!(log.contains(":8082/") && !log.contains(":8081/"), "{log:?}");
+    let log = cluster
+        .until_printed(&["logs", "two", "-c", "second"], &[":8082/"])
+        .await?;
+    ensure!(!log.contains(":8081/"), "{log:?}");
 
     let namespaces = network_namespaces(cluster, &["serve"])?;
     let own = std::fs::read_link("/proc/self/ns/net")?;
@@ -296,13 +308,18 @@ async fn everything_goes_with_the_cluster(cluster: Cluster, before: &Traces) -> 
         during.len() >= 2,
         "no traces of the running cluster were found: {during:?}"
     );
+    // The agents of tests beside this one have lock files, too. Each is named after the address of its cluster's DNS service.
+    let dns = cluster.json(&["get", "service/kube-dns", "-n", "kube-system"]).await?;
+    let own = format!("{LOCK_PREFIX}{}-", text(&dns, "/spec/clusterIP"));
+    let is_own = |trace: &String| !trace.starts_with(LOCK_PREFIX) || trace.starts_with(&own);
     let folder = cluster.data_dir().to_string_lossy().into_owned();
     cluster.ok(&["down", "--data-dir", &folder]).await?;
     // A second `down` has nothing to do and reports no error.
     let again = cluster.run(&["down", "--data-dir", &folder]).await?;
     ensure!(again.code == 0 && !again.stderr.contains("warning"), "{again:?}");
     wait_until("the cluster to leave no traces", PATIENCE, || async {
-        let left = Traces::of_machine()?.since(before);
+        let mut left = Traces::of_machine()?.since(before);
+        left.retain(is_own);
         ensure!(left.is_empty(), "{left:?} are left");
         let mounts = std::fs::read_to_string("/proc/self/mounts")?;
         ensure!(!mounts.contains(&folder), "mounts are left:\n{mounts}");

@@ -49,7 +49,7 @@ impl Server {
     }
 
     /// Runs a command against this server only.
-    async fn run(&self, cluster: &Cluster, arguments: &[&str]) -> Result<(i32, String)> {
+    pub(crate) async fn run(&self, cluster: &Cluster, arguments: &[&str]) -> Result<(i32, String)> {
         let output = cluster
             .command()
             .env("KUBECONFIG", self.data_dir.join("admin.kubeconfig"))
@@ -61,7 +61,7 @@ impl Server {
     }
 
     /// Waits until a command against this server succeeds.
-    async fn until(&self, cluster: &Cluster, what: &str, arguments: &[&str]) -> Result<String> {
+    pub(crate) async fn until(&self, cluster: &Cluster, what: &str, arguments: &[&str]) -> Result<String> {
         poll_until(what, PATIENCE, || async {
             let (code, said) = self.run(cluster, arguments).await?;
             ensure!(code == 0, "{said}");
@@ -424,6 +424,10 @@ async fn lose_and_recover(cluster: &Cluster) -> Result<()> {
         .iter()
         .find(|member| member.name == "server-2")
         .context("a second server")?;
+    // The other two could have committed the write without it. A read makes it catch up.
+    cluster
+        .ok(&["--server", &survivor.api_address, "get", "configmap/kept"])
+        .await?;
     let data_dir = cluster.server_dir("server-2");
     let shown = data_dir.display().to_string();
     let recover = ["cluster", "recover", "--data-dir", &shown];

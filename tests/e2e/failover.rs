@@ -65,7 +65,7 @@ async fn kill_the_leader(cluster: &Cluster) -> Result<()> {
         status.try_wait()?.is_none(),
         "the rollout was over before the leader was dead"
     );
-    let successor = cluster.leader_other_than(leader.id).await?;
+    cluster.leader_other_than(leader.id).await?;
     cluster
         .ok(&["create", "configmap", "between", "--from-literal", "when=between"])
         .await?;
@@ -80,9 +80,15 @@ async fn kill_the_leader(cluster: &Cluster) -> Result<()> {
         String::from_utf8_lossy(&ended.stderr)
     );
     pods_are_blue_and_running(cluster).await?;
-    let told = cluster.json(&["cluster", "status"]).await?;
-    ensure!(told["leaderId"] == json!(successor.id), "{told:#}");
-    ensure!(number(&told, "/term") > 1, "{told:#}");
+    // With two servers left, a stall of either one causes another election.
+    wait_until("the status to name the successor", PATIENCE, || async {
+        let successor = cluster.leader_other_than(leader.id).await?;
+        let told = cluster.json(&["cluster", "status"]).await?;
+        ensure!(told["leaderId"] == json!(successor.id), "{told:#}");
+        ensure!(number(&told, "/term") > 1, "{told:#}");
+        Ok(true)
+    })
+    .await?;
 
     // The dead server returns and catches up.
     cluster.up().await?;

@@ -168,8 +168,16 @@ async fn pods_choose_a_profile(cluster: &Cluster) -> Result<()> {
             "metadata": {"name": profile},
             "spec": {"replicas": NODES, "selector": {"matchLabels": {"app": profile}}, "template": template},
         });
+        // Pods of earlier steps would change the nodes' scores when they go.
+        wait_until("the nodes to be empty", PATIENCE, || async {
+            Ok(cluster.items(&["pods"]).await?.is_empty())
+        })
+        .await?;
         cluster.apply(&deployment.to_string()).await?;
-        wait(cluster, &format!("deploy/{profile}"), "Available").await?;
+        // The condition `Available` needs only three of the four pods.
+        cluster
+            .ok(&["rollout", "status", &format!("deploy/{profile}"), "--timeout", "90s"])
+            .await?;
         let pods = cluster.items(&["pods", "-l", &format!("app={profile}")]).await?;
         let used: BTreeSet<&str> = pods.iter().map(|pod| text(pod, "/spec/nodeName")).collect();
         ensure!(used.len() == nodes, "{profile}: {used:?}");

@@ -1,5 +1,7 @@
 //! Installs servers and nodes on machines: namespaces with their own files and network, and a stand-in for systemd. Needs root.
 
+mod packages;
+
 use std::{
     io::Read as _,
     os::unix::net::UnixDatagram,
@@ -30,9 +32,10 @@ agent:
 const SETUP: &str = r#"
 set -e
 cp -a /etc "$1/etc"
-mkdir "$1/bin" "$1/lib"
+mkdir "$1/lib"
 mount --bind "$1/etc" /etc
-mount --bind "$1/bin" /usr/local/bin
+# On the disk, the copy of the program would delay the writes of other tests by seconds.
+mount -t tmpfs -o mode=755 tmpfs /usr/local/bin
 mount --bind "$1/lib" /var/lib
 mount -t tmpfs tmpfs /run
 mkdir -p /run/systemd/system /etc/trireme
@@ -154,6 +157,11 @@ fn machines_are_installed_with_one_command_each() -> Result<()> {
         !founded && said.contains("--cluster-init"),
         "no cluster is created by accident: {said}"
     );
+    let (founded, said) = first.try_run("$TRIREME install server --cluster-init")?;
+    ensure!(
+        !founded && said.contains("pass --advertise-address"),
+        "without a route, it would invite others to 127.0.0.1: {said}"
+    );
     let install = "$TRIREME install server --cluster-init --with-agent --advertise-address 127.0.0.1";
     let said = first.run(install)?;
     let join = command(&said, "trireme install server")?;
@@ -232,7 +240,7 @@ fn a_failed_first_start_is_explained_and_undone() -> Result<()> {
         !joined && said.contains("error: trireme-server: ") && said.contains("127.0.0.1:1"),
         "{said}"
     );
-    let (runs, _) = machine.try_run("pgrep --exact trireme")?;
+    let (runs, _) = machine.try_run("pgrep --exact --runstates D,R,S trireme")?;
     ensure!(!runs, "the server would try for ever");
     Ok(())
 }

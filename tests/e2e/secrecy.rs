@@ -44,16 +44,33 @@ async fn hide_a_secret(cluster: &Cluster) -> Result<()> {
     ensure!(said.contains("are encrypted with the new key"), "{said}");
     let after = cluster.json(&["get", "secret/canary"]).await?;
     ensure!(after["data"] == read["data"], "{after:#}");
-    let metrics = metrics(cluster).await?;
-    ensure!(metrics.contains("trireme_store_revision"), "{metrics}");
-    hides("the metrics", &metrics)?;
+    for (path, name) in [
+        ("/metrics", "apiserver_request_total"),
+        ("/metrics/etcd", "trireme_store_revision"),
+    ] {
+        let metrics = metrics(cluster, path).await?;
+        ensure!(metrics.contains(name), "{metrics}");
+        hides("the metrics", &metrics)?;
+    }
     let backup = cluster.data_dir().join("canary.backup").display().to_string();
     cluster.ok(&["cluster", "backup", &backup]).await?;
     hide_in_support_bundle(cluster).await?;
 
-    for server in ["server-1", "server-2", "server-3"] {
+    for server in ["server-1", "server-2"] {
         cluster.end_process(server, Signal::SIGTERM).await?;
     }
+    let without_leader = support_bundle(cluster).await?;
+    for expected in [
+        "trireme_store_revision",
+        "servers/server-1/recent.log: MISSING",
+        "server started",
+    ] {
+        ensure!(
+            without_leader.contains(expected),
+            "{expected} is not in the bundle of one server"
+        );
+    }
+    cluster.end_process("server-3", Signal::SIGTERM).await?;
     let directory = cluster.server_dir("server-1").display().to_string();
     let key = "/registry/core/secrets/default/canary";
     for arguments in [
@@ -81,6 +98,24 @@ async fn hide_in_support_bundle(cluster: &Cluster) -> Result<()> {
          - {{name: a, image: a, env: [{{name: PASSWORD, value: {VARIABLE}}}]}}\n"
     );
     cluster.apply(&pod).await?;
+    let content = support_bundle(cluster).await?;
+    ensure!(
+        !content.contains(VARIABLE),
+        "the variable of a pod is in the support bundle"
+    );
+    for expected in [
+        "with-a-variable",
+        "trireme_store_revision",
+        "\"role\": \"Leader\"",
+        "server started",
+    ] {
+        ensure!(content.contains(expected), "{expected} is not in the support bundle");
+    }
+    Ok(())
+}
+
+/// Returns all files of a new support bundle as one text, which must not contain the Secret.
+async fn support_bundle(cluster: &Cluster) -> Result<String> {
     let folder = tempfile::tempdir()?;
     let bundle = folder.path().join("bundle.tar.gz").display().to_string();
     let collect = ["cluster", "support-bundle", "--duration", "0", "--output", &bundle];
@@ -91,14 +126,7 @@ async fn hide_in_support_bundle(cluster: &Cluster) -> Result<()> {
         .await?;
     let content = String::from_utf8_lossy(&output.stdout);
     hides("the support bundle", &content)?;
-    ensure!(
-        !content.contains(VARIABLE),
-        "the variable of a pod is in the support bundle"
-    );
-    for expected in ["with-a-variable", "trireme_store_revision", "\"role\": \"Leader\""] {
-        ensure!(content.contains(expected), "{expected} is not in the support bundle");
-    }
-    Ok(())
+    Ok(content.into_owned())
 }
 
 fn hides(place: &str, output: &str) -> Result<()> {
@@ -121,8 +149,8 @@ async fn files_with(directory: &Path, texts: [&str; 2]) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Reads the metrics page of a server as an administrator.
-async fn metrics(cluster: &Cluster) -> Result<String> {
+/// Reads a page of metrics of a server as an administrator.
+async fn metrics(cluster: &Cluster, path: &str) -> Result<String> {
     let config = cluster.client_config()?;
     let identity = config.identity.context("an administrator has a certificate")?;
     let source = CertificateSource::new(&identity.cert_pem, &identity.key_pem)?;
@@ -131,8 +159,8 @@ async fn metrics(cluster: &Cluster) -> Result<String> {
     let stream = TcpStream::connect(config.endpoints.first().context("a server")?).await?;
     let connector = TlsConnector::from(Arc::new(tls));
     let mut stream = connector.connect(ServerName::try_from("localhost")?, stream).await?;
-    let request = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    stream.write_all(request).await?;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
     let mut page = Vec::new();
     stream.read_to_end(&mut page).await?;
     Ok(String::from_utf8_lossy(&page).into_owned())

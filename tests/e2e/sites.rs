@@ -14,7 +14,9 @@ use trireme_bench::{
     network::{self, NetworkOptions},
     report::markdown,
 };
-use trireme_tests::harness::{ClusterOptions, Machine, PATIENCE, Site, condition, number, text, wait_until};
+use trireme_tests::harness::{
+    ClusterOptions, Machine, PATIENCE, Site, condition, number, poll_until, text, wait_until,
+};
 
 use crate::e2e::{
     cri::{in_containers, possible},
@@ -308,9 +310,13 @@ async fn addresses_move_when_their_node_fails(site: &mut Site, outside: &Machine
         }
         Ok(holders)
     };
-    let [failed] = holders(site, &addresses[0])?[..] else {
-        anyhow::bail!("not exactly one node has {}", addresses[0]);
-    };
+    // The address may still be moving after the earlier faults.
+    let failed = poll_until("exactly one node to have the address", PATIENCE, || async {
+        let holders = holders(site, &addresses[0])?;
+        ensure!(holders.len() == 1, "{holders:?} have {}", addresses[0]);
+        Ok(holders.first().copied())
+    })
+    .await?;
     site.machines[failed].kill_agent()?;
     site.set_link(&site.machines[failed], false)?;
     let urls = addresses.each_ref().map(|address| url(address, 80));

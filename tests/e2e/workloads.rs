@@ -14,6 +14,8 @@ pub(crate) async fn workloads_do_their_work(cluster: &Cluster) -> Result<()> {
         a_job_completes_despite_failures(cluster),
         a_cron_job_starts_jobs(cluster),
         a_daemon_runs_on_every_node(cluster),
+        each_replica_serves(cluster, "ReplicaSet"),
+        each_replica_serves(cluster, "ReplicationController"),
         a_new_member_has_the_old_data(cluster),
         an_autoscaler_follows_the_load(cluster),
         a_plan_changes_nothing(cluster),
@@ -59,7 +61,8 @@ async fn a_cron_job_starts_jobs(cluster: &Cluster) -> Result<()> {
         "apiVersion": "batch/v1",
         "kind": "CronJob",
         "metadata": {"name": "often"},
-        "spec": {"schedule": "@every 2s", "jobTemplate": {"spec": {"template": template}}},
+        // On a slow machine, Jobs would come faster than they end, and delay the pods of the other tests.
+        "spec": {"schedule": "@every 2s", "concurrencyPolicy": "Forbid", "jobTemplate": {"spec": {"template": template}}},
     });
     cluster.apply(&cron.to_string()).await?;
     let has_succeeded = |cron: &Value| !text(cron, "/status/lastSuccessfulTime").is_empty();
@@ -85,6 +88,34 @@ async fn a_daemon_runs_on_every_node(cluster: &Cluster) -> Result<()> {
     let expected: BTreeSet<&str> = nodes.iter().map(|node| text(node, "/metadata/name")).collect();
     let used: BTreeSet<&str> = pods.iter().map(|pod| text(pod, "/spec/nodeName")).collect();
     ensure!(pods.len() == expected.len() && used == expected, "{used:?}");
+    Ok(())
+}
+
+/// - Conformance: ReplicaSet should serve a basic image on each replica with a public image.
+/// - Conformance: ReplicationController should serve a basic image on each replica with a public image.
+async fn each_replica_serves(cluster: &Cluster, kind: &str) -> Result<()> {
+    let name = kind.to_lowercase();
+    let mut owner = deployment(&name, 1);
+    owner["kind"] = json!(kind);
+    let container = &mut owner["spec"]["template"]["spec"]["containers"][0];
+    container["args"] = json!(["serve"]);
+    container["readinessProbe"] = json!({"tcpSocket": {"port": 8080}, "periodSeconds": 1});
+    if kind == "ReplicationController" {
+        owner["apiVersion"] = json!("v1");
+        owner["spec"]["selector"] = json!({"app": name});
+    }
+    cluster.apply(&owner.to_string()).await?;
+    let (target, is_ready) = (format!("{name}/{name}"), |owner: &Value| {
+        number(owner, "/status/readyReplicas") == 1
+    });
+    cluster.until("the replica to be ready", &[&target], is_ready).await?;
+    for pod in cluster.items(&["pods", "-l", &format!("app={name}")]).await? {
+        let pod = text(&pod, "/metadata/name");
+        let fetch = ["exec", pod, "--", "/hello", "fetch", "http://127.0.0.1:8080/"];
+        let answer = cluster.ok(&fetch).await?;
+        ensure!(answer.contains(pod), "{answer:?}");
+    }
+    cluster.ok(&["delete", &target]).await?;
     Ok(())
 }
 

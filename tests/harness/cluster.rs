@@ -1,6 +1,7 @@
 //! A cluster started by `trireme up`, with its own directory and ports.
 
 use std::{
+    fs::File,
     path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
@@ -8,6 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::{
+    fcntl::Flock,
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
@@ -16,7 +18,7 @@ use tokio::process::Command;
 use trireme_client::{Client, ClientConfig, Kubeconfig};
 pub use trireme_proto::v1::Member;
 
-use super::{ports::free_ports, wait::poll_until};
+use super::{ports::free_ports, reserve::reserve, wait::poll_until};
 
 /// Timeout for anything that normally takes seconds.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -52,6 +54,7 @@ pub struct Cluster {
     options: ClusterOptions,
     directory: TempDir,
     base_port: u16,
+    _ranges: Flock<File>,
 }
 
 /// Result of a command.
@@ -101,9 +104,20 @@ pub fn workspace() -> PathBuf {
         .map_or_else(PathBuf::new, Path::to_path_buf)
 }
 
+/// Returns the flags for one of 256 pairs of address ranges. `up` would choose by a hash, which two tests can share; then
+/// the agents of only one of them serve services.
+fn range_flags(number: u8) -> [String; 4] {
+    [
+        "--cluster-cidr".to_owned(),
+        format!("10.{}.{}.0/18", 128 + number / 4, number % 4 * 64),
+        "--service-cidr".to_owned(),
+        format!("10.{}.{}.0/20", 96 + number / 16, number % 16 * 16),
+    ]
+}
+
 impl Cluster {
     /// Starts a cluster and waits until it has a quorum and its nodes are ready.
-    pub async fn start(options: ClusterOptions) -> Result<Self> {
+    pub async fn start(mut options: ClusterOptions) -> Result<Self> {
         ensure!(
             options.trireme.is_file(),
             "{} does not exist: build it with `cargo build -p trireme`, or run `./x test`",
@@ -111,10 +125,15 @@ impl Cluster {
         );
         let directory = tempfile::Builder::new().prefix("trireme-test.").tempdir()?;
         let base_port = free_ports(options.servers * 2)?;
+        let (number, ranges) = reserve("ranges", 1..=u8::MAX)?;
+        if !options.flags.iter().any(|flag| flag.ends_with("-cidr")) {
+            options.flags.extend(range_flags(number));
+        }
         let cluster = Self {
             options,
             directory,
             base_port,
+            _ranges: ranges,
         };
         cluster.up().await?;
         Ok(cluster)

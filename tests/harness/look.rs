@@ -55,6 +55,17 @@ impl Cluster {
         .await
     }
 
+    /// Repeats a command until it prints all `words`. Returns its output.
+    pub async fn until_printed(&self, arguments: &[&str], words: &[&str]) -> Result<String> {
+        let what = format!("`trireme {}` to print {words:?}", arguments.join(" "));
+        poll_until(&what, PATIENCE, || async {
+            let output = self.ok(arguments).await?;
+            ensure!(words.iter().all(|word| output.contains(word)), "{output}");
+            Ok(Some(output))
+        })
+        .await
+    }
+
     /// Returns the process id of a server or agent.
     pub fn process_id(&self, name: &str) -> Result<i32> {
         let path = self.data_dir().join("run").join(format!("{name}.json"));
@@ -91,16 +102,17 @@ impl Cluster {
     }
 }
 
-/// Returns true if a process is running. A zombie does not count.
+/// Returns true if a process is running. A zombie counts only while it has other threads, which hold its ports and locks.
 pub fn runs(pid: i32) -> bool {
+    /// Number of fields between the state and the number of threads; see proc(5).
+    const FIELDS_BETWEEN: usize = 16;
     let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else {
         return false;
     };
     // The program's name can contain any character, so find the state after its end.
-    let state = stat
-        .rsplit_once(')')
-        .and_then(|(_, rest)| rest.trim_start().chars().next());
-    !matches!(state, None | Some('Z' | 'X'))
+    let mut fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
+    let has_ended = matches!(fields.next(), None | Some("Z" | "X"));
+    !has_ended || !matches!(fields.nth(FIELDS_BETWEEN), None | Some("0" | "1"))
 }
 
 /// Parses a table of the command line. Returns the cells of each row by heading.

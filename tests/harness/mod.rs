@@ -6,6 +6,7 @@ mod look;
 mod metrics;
 mod namespace;
 mod ports;
+mod reserve;
 mod site;
 mod wait;
 

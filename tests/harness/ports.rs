@@ -10,8 +10,10 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use anyhow::{Context, Result, bail};
-use nix::fcntl::{Flock, FlockArg};
+use anyhow::{Result, bail};
+use nix::fcntl::Flock;
+
+use super::reserve::reserve;
 
 /// All ports for tests. They lie below those that Linux gives to outgoing connections.
 const PORTS: Range<u16> = 20_000..32_000;
@@ -50,29 +52,13 @@ pub fn free_ports(count: usize) -> Result<u16> {
     bail!("no {count} consecutive ports of {:?} are free", block.ports)
 }
 
-/// Reserves a block that no other process has. The search begins anywhere, as another program may use ports of the first ones.
+/// Reserves a block that no other process has.
 fn reserve_block() -> Result<Block> {
-    let folder = std::env::temp_dir();
-    let starts: Vec<u16> = PORTS.step_by(usize::from(BLOCK_PORTS)).collect();
-    let offset = rand::random_range(0..starts.len());
-    for start in starts.iter().cycle().skip(offset).take(starts.len()) {
-        // A file that belongs to another user cannot be opened: the block is that user's.
-        let Ok(file) = File::create(folder.join(format!("trireme-test-ports-{start}"))) else {
-            continue;
-        };
-        if let Ok(lock) = Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-            return Ok(Block {
-                ports: *start..start + BLOCK_PORTS,
-                next: *start,
-                _lock: lock,
-            });
-        }
-    }
-    None.with_context(|| {
-        format!(
-            "all ports for tests are reserved; see trireme-test-ports-* in {}",
-            folder.display()
-        )
+    let (start, lock) = reserve("ports", PORTS.step_by(usize::from(BLOCK_PORTS)))?;
+    Ok(Block {
+        ports: start..start + BLOCK_PORTS,
+        next: start,
+        _lock: lock,
     })
 }
 

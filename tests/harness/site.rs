@@ -9,13 +9,14 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use nix::fcntl::{Flock, FlockArg};
+use nix::fcntl::Flock;
 use serde_json::{Value, json};
 
 use super::{
     cluster::{Cluster, ClusterOptions, Runtime, workspace},
     look::{PATIENCE, condition},
     namespace::Namespace,
+    reserve::reserve,
     wait::wait_until,
 };
 
@@ -213,7 +214,8 @@ impl Drop for Machine {
 
 impl Net {
     fn new() -> Result<Self> {
-        let (number, lock) = reserve()?;
+        // With 0, IPv6 addresses would have another short form.
+        let (number, lock) = reserve("site", 1..=u8::MAX)?;
         let net = Self {
             number,
             _lock: lock,
@@ -258,18 +260,4 @@ fn host(line: &str) -> Result<()> {
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "`{line}`: {errors}");
     Ok(())
-}
-
-/// Reserves a network that no other test has, until the lock is dropped.
-fn reserve() -> Result<(u8, Flock<File>)> {
-    // With 0, IPv6 addresses would have another short form.
-    for number in 1..=u8::MAX {
-        let path = std::env::temp_dir().join(format!("trireme-test-site-{number}"));
-        // A file that belongs to another user cannot be opened.
-        let Ok(file) = File::create(path) else { continue };
-        if let Ok(lock) = Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-            return Ok((number, lock));
-        }
-    }
-    anyhow::bail!("all networks for tests are in use; see trireme-test-site-* in the temporary directory")
 }

@@ -13,9 +13,6 @@ use tokio::net::UnixListener;
 use tokio_stream::wrappers::UnixListenerStream;
 
 /// Listens on a socket. Replaces an old one.
-///
-/// # Errors
-/// Those of the file system.
 pub fn listen(socket: &Path) -> io::Result<UnixListenerStream> {
     if let Some(directory) = socket.parent() {
         std::fs::create_dir_all(directory)?;

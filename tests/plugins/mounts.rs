@@ -15,9 +15,6 @@ pub fn is_mounted(path: &Path) -> io::Result<bool> {
 }
 
 /// Mounts `source` at `target`, unless something is mounted there.
-///
-/// # Errors
-/// Those of the kernel.
 pub fn bind(source: &Path, target: &Path, is_read_only: bool) -> io::Result<()> {
     if is_mounted(target)? {
         return Ok(());
@@ -32,9 +29,6 @@ pub fn bind(source: &Path, target: &Path, is_read_only: bool) -> io::Result<()> 
 }
 
 /// Unmounts whatever is at the path.
-///
-/// # Errors
-/// Those of the kernel.
 pub fn unmount(path: &Path) -> io::Result<()> {
     while is_mounted(path)? {
         umount2(path, MntFlags::empty())?;

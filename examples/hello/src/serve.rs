@@ -96,13 +96,13 @@ fn answer(connection: TcpStream, upstream: Option<&str>) -> std::io::Result<()> 
         return send_zeros(connection, mebibytes);
     }
     let (status, body) = respond(method, path, upstream);
+    // Before the response, so that a client finds its request in the log.
+    println!("{method} {path} {status}");
     write!(
         connection,
         "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
         body.len()
-    )?;
-    println!("{method} {path} {status}");
-    Ok(())
+    )
 }
 
 /// Sends many bytes, to measure connections.

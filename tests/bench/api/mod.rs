@@ -4,12 +4,16 @@
 //! kube-apiserver with one etcd were measured once on a similar machine, and are not measured here.
 
 pub mod creates;
+pub mod extension;
 mod lists;
 pub mod pods;
 mod rest;
 mod watches;
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use tokio::{task::JoinSet, time::Instant};
@@ -30,6 +34,8 @@ use trireme_tests::harness::{Cluster, ClusterOptions, poll_until};
 
 /// Namespace of the short pods.
 pub const NAMESPACE: &str = "default";
+/// Ranges with room for 32,768 nodes. Those of a local cluster have room for 64.
+pub(crate) const RANGES: [&str; 4] = ["--cluster-cidr", "10.128.0.0/9", "--service-cidr", "10.96.0.0/12"];
 /// Number of namespaces for the many pods.
 const NAMESPACES: usize = 20;
 /// Number of short pods.
@@ -98,10 +104,11 @@ pub async fn run(options: &ApiOptions) -> Result<Vec<Figure>> {
 }
 
 /// Starts three empty servers.
-async fn start(options: &ApiOptions) -> Result<Cluster> {
+async fn start(trireme: &Path) -> Result<Cluster> {
     let cluster = Cluster::start(ClusterOptions {
-        trireme: options.trireme.clone(),
+        trireme: trireme.to_owned(),
         agents: 0,
+        flags: RANGES.map(str::to_owned).into(),
         ..ClusterOptions::default()
     })
     .await?;
@@ -111,7 +118,7 @@ async fn start(options: &ApiOptions) -> Result<Cluster> {
 
 /// Benchmarks with few short pods.
 async fn small(options: &ApiOptions) -> Result<Vec<Figure>> {
-    let cluster = start(options).await?;
+    let cluster = start(&options.trireme).await?;
     let mut figures = Vec::new();
     tell("creating short pods over gRPC");
     let created = creates::create(&cluster, ApiProtocol::Grpc, "grpc", SHORT_PODS).await?;
@@ -126,7 +133,7 @@ async fn small(options: &ApiOptions) -> Result<Vec<Figure>> {
 
 /// Benchmark of many watchers, in a cluster with a medium number of pods.
 async fn watched(options: &ApiOptions) -> Result<Vec<Figure>> {
-    let cluster = start(options).await?;
+    let cluster = start(&options.trireme).await?;
     tell("loading some nodes and pods");
     fill(&cluster, WATCHED_NODES, WATCHED_PODS).await?;
     watch_figures(&cluster, options, WATCHED_NODES, WATCHED_PODS).await
@@ -134,7 +141,7 @@ async fn watched(options: &ApiOptions) -> Result<Vec<Figure>> {
 
 /// Benchmarks with the many pods, in a cluster of their own.
 async fn large(options: &ApiOptions) -> Result<Vec<Figure>> {
-    let cluster = start(options).await?;
+    let cluster = start(&options.trireme).await?;
     tell("loading nodes and pods");
     let mut figures = load(&cluster, options).await?;
     tell("listing");

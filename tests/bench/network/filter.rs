@@ -22,7 +22,7 @@ use tokio::{
 use trireme_tests::harness::Namespace;
 
 /// Time limit of a change.
-const PATIENCE: Duration = Duration::from_secs(600);
+const PATIENCE: Duration = Duration::from_secs(120);
 /// Netlink group for changes of nftables, as a bit.
 const NFTABLES_GROUP: u32 = 1 << 6;
 /// Room for the notifications of many changes.

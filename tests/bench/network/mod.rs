@@ -267,7 +267,10 @@ impl Bench<'_> {
     async fn killed_pods(&mut self) -> Result<Vec<Figure>> {
         let pods = (0..VICTIMS).map(|number| {
             let node = &self.site.machines[number % NODES].name;
-            let container = json!({"name": "main", "image": "trireme.local/hello:1", "imagePullPolicy": "IfNotPresent"});
+            // Without a probe, the next container can be ready before any node has heard of the end.
+            let probe = json!({"tcpSocket": {"port": PORT}, "initialDelaySeconds": 1, "periodSeconds": 1});
+            let container = json!({"name": "main", "image": "trireme.local/hello:1", "imagePullPolicy": "IfNotPresent",
+                "readinessProbe": probe});
             json!({"apiVersion": "v1", "kind": "Pod",
                 "metadata": {"name": victim(number), "namespace": NAMESPACE, "labels": {"app": "victim", "number": number.to_string()}},
                 "spec": {"nodeName": node, "containers": [container]}})

@@ -7,8 +7,9 @@ use tokio::{sync::Semaphore, task::JoinSet, time::Instant};
 use tonic::transport::{Channel, Endpoint};
 use trireme_proto::cri::v1::{
     ContainerConfig, ContainerMetadata, CreateContainerRequest, ExecSyncRequest, ImageSpec, LinuxPodSandboxConfig,
-    PodSandboxConfig, PodSandboxMetadata, RemovePodSandboxRequest, RunPodSandboxRequest, StartContainerRequest,
-    StopPodSandboxRequest, runtime_service_client::RuntimeServiceClient,
+    LinuxSandboxSecurityContext, PodSandboxConfig, PodSandboxMetadata, RemovePodSandboxRequest, RunPodSandboxRequest,
+    SecurityProfile, StartContainerRequest, StopPodSandboxRequest, runtime_service_client::RuntimeServiceClient,
+    security_profile::ProfileType,
 };
 use trireme_tests::harness::Cluster;
 
@@ -56,7 +57,17 @@ impl Containerd {
             }),
             hostname: name,
             log_directory: directory.display().to_string(),
-            linux: Some(LinuxPodSandboxConfig::default()),
+            linux: Some(LinuxPodSandboxConfig {
+                security_context: Some(LinuxSandboxSecurityContext {
+                    // The agent and the kubelet give each sandbox this profile, and runc compiles it each time.
+                    seccomp: Some(SecurityProfile {
+                        profile_type: ProfileType::RuntimeDefault.into(),
+                        ..SecurityProfile::default()
+                    }),
+                    ..LinuxSandboxSecurityContext::default()
+                }),
+                ..LinuxPodSandboxConfig::default()
+            }),
             ..PodSandboxConfig::default()
         };
         let request = RunPodSandboxRequest {

@@ -36,6 +36,8 @@ const MEMORY_MAX_MB: f64 = 35.0;
 const PROCESSOR_MAX_PERCENT: f64 = 0.5;
 /// Time until an agent is at rest after its last pod has started.
 const SETTLE: Duration = Duration::from_secs(20);
+/// Time in which the kernel and containerd free the namespaces and snapshots of removed pods.
+const CLEAN_UP: Duration = Duration::from_secs(5);
 
 /// Options of the benchmark.
 #[derive(Debug, Clone)]
@@ -186,6 +188,7 @@ impl Bench<'_> {
 
     async fn crowd(&self, count: usize) -> Result<Figure> {
         let plain = self.containerd.measure("crowd", count).await?;
+        tokio::time::sleep(CLEAN_UP).await;
         let ours = self.run_pods("crowd", count).await?;
         let most = plain.mul_f64(CROWD_FACTOR);
         let name = format!(
@@ -205,12 +208,13 @@ impl Bench<'_> {
         let used = machine::cpu_time(agent)?.saturating_sub(before);
         let percent = 100.0 * used.as_secs_f64() / began.elapsed().as_secs_f64();
         let megabytes = machine::resident_bytes(agent)? as f64 / 1e6;
+        let private = machine::private_bytes(agent)? as f64 / 1e6;
         Ok([
             Figure {
                 name: format!(
                     "resident memory of an agent with {PODS_AT_REST} pods [kubelet 100 MB, k3s agent 275 MB]"
                 ),
-                value: format!("{megabytes:.1} MB"),
+                value: format!("{megabytes:.1} MB ({private:.1} MB without the pages of its program)"),
                 target: format!("at most {MEMORY_MAX_MB} MB"),
                 reached: Some(megabytes <= MEMORY_MAX_MB),
             },

@@ -44,7 +44,10 @@ pub(super) async fn measure(bench: &Bench<'_>, options: &NodeOptions) -> Result<
     figures.extend(of_transfer("port-forward", options.sent_mib, &sent));
     tell(&format!("copying {} MiB into a pod and back", options.sent_mib));
     prepare_tools(bench).await?;
-    let sent = undisturbed(bench, copied(bench, options.sent_mib)).await?;
+    // Without holes, so that as much is sent as is read. Writing it blocks this task, so it must not count as a wait for the agent.
+    let file = bench.cluster.data_dir().join("there");
+    std::fs::write(&file, vec![1; options.sent_mib << 20])?;
+    let sent = undisturbed(bench, copied(bench, &file)).await?;
     figures.extend(of_transfer("cp into a pod and back", 2 * options.sent_mib, &sent));
     Ok(figures)
 }
@@ -197,15 +200,12 @@ async fn prepare_tools(bench: &Bench<'_>) -> Result<()> {
     bench.ready_pod(&pod).await.map(drop)
 }
 
-async fn copied(bench: &Bench<'_>, mebibytes: usize) -> Result<()> {
-    let directory = bench.cluster.data_dir();
-    let (there, back) = (directory.join("there"), directory.join("back"));
-    // Without holes, so that as much is sent as is read.
-    std::fs::write(&there, vec![1; mebibytes << 20])?;
+async fn copied(bench: &Bench<'_>, there: &Path) -> Result<()> {
+    let back = there.with_file_name("back");
     let place = |path: &Path| path.display().to_string();
-    bench.cluster.ok(&["cp", &place(&there), "tools:/copy"]).await?;
+    bench.cluster.ok(&["cp", &place(there), "tools:/copy"]).await?;
     bench.cluster.ok(&["cp", "tools:/copy", &place(&back)]).await?;
     let size = std::fs::metadata(&back)?.len();
-    ensure!(size == std::fs::metadata(&there)?.len(), "only {size} bytes came back");
+    ensure!(size == std::fs::metadata(there)?.len(), "only {size} bytes came back");
     Ok(())
 }

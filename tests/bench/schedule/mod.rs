@@ -133,6 +133,7 @@ async fn start(options: &ScheduleOptions, environment: &[(&str, &str)]) -> Resul
     let cluster = Cluster::start(ClusterOptions {
         trireme: options.trireme.clone(),
         agents: 0,
+        flags: api::RANGES.map(str::to_owned).into(),
         environment: environment.iter().map(owned).collect(),
         ..ClusterOptions::default()
     })

@@ -85,13 +85,13 @@ pub(super) async fn place<K: TypedObject>(
                 });
             }
         }
-        anyhow::Ok(())
+        anyhow::Ok(started.elapsed())
     };
-    tokio::time::timeout(PATIENCE, placed)
+    // A refused create ends the wait for its pod.
+    let both = async { tokio::try_join!(placed, async { creating.await? }) };
+    let (elapsed, ()) = tokio::time::timeout(PATIENCE, both)
         .await
         .with_context(|| format!("not all {pods} pods of {prefix} got nodes in time"))??;
-    let elapsed = started.elapsed();
-    creating.await??;
     let cpu = servers_cpu(cluster).await?.saturating_sub(cpu_before);
     let created = created.lock().expect("no client panics while it holds the times");
     let mut latencies = Histogram::default();

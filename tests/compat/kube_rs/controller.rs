@@ -17,7 +17,7 @@ use futures::StreamExt;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{
     Api, Client, Resource, ResourceExt,
-    api::{DeleteParams, ListParams, Patch, PatchParams, PostParams},
+    api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, VersionMatch},
     runtime::{Controller, controller::Action, watcher},
 };
 use nix::sys::signal::Signal;
@@ -133,7 +133,7 @@ async fn scenario(cluster: &Cluster) -> Result<()> {
     })
     .await?;
     controller.abort();
-    // Wait for the controller, so that its last request is complete before the end marker is created.
+    // Wait for the controller, so that it acknowledges no write after the end marker.
     let _ = controller.await;
     let end = client::object(json!({"metadata": {"name": END}}))?;
     api.create(&PostParams::default(), &end).await?;
@@ -255,12 +255,15 @@ async fn nothing_lost_or_repeated(
 ) -> Result<()> {
     let history = replay(&replicas[0], before).await?;
     in_order(&history)?;
+    // A last request of the controller can create a copy again after the end marker, and the garbage collector deletes it.
+    let end = history.last().context("the history has an end marker")?.revision;
+    let at_end = ListParams::default().at(&end.to_string()).matching(VersionMatch::Exact);
     for replica in &replicas[1..] {
         ensure!(
             replay(replica, before).await? == history,
             "two servers' histories differ"
         );
-        let list = replica.list(&ListParams::default()).await?;
+        let list = replica.list(&at_end).await?;
         let listed = list
             .iter()
             .map(|object| {

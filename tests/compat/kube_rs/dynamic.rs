@@ -9,6 +9,7 @@ use kube::{
     discovery::{Scope, verbs},
 };
 use serde_json::json;
+use trireme_tests::harness::{PATIENCE, wait_until};
 
 use super::client::namespace;
 
@@ -100,6 +101,13 @@ async fn one(client: &Client, resource: &ApiResource, object: &DynamicObject) ->
     let made = api.create(&PostParams::default(), object).await?;
     let types = made.types.clone().context("an object says what it is")?;
     ensure!(types.kind == resource.kind, "{types:?}");
+    if resource.kind == "PodDisruptionBudget" {
+        // Its controller must not write between the patch and the read.
+        wait_until("the budget's status", PATIENCE, || async {
+            Ok(api.get("one").await?.data["status"]["observedGeneration"] == 1)
+        })
+        .await?;
+    }
     let note = json!({"metadata": {"annotations": {"note": "1"}}});
     let patched = api.patch("one", &PatchParams::default(), &Patch::Merge(note)).await?;
     ensure!(patched.annotations()["note"] == "1", "{patched:?}");

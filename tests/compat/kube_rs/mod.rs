@@ -5,6 +5,7 @@ mod client;
 mod controller;
 mod dynamic;
 mod record;
+mod streams;
 mod typed;
 mod watching;
 

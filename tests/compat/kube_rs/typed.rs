@@ -13,6 +13,7 @@ use kube::{
     runtime::{conditions, wait::await_condition},
 };
 use serde_json::json;
+use trireme_tests::harness::poll_until;
 
 use super::client::{namespace, object, refusal};
 
@@ -152,16 +153,19 @@ pub(super) async fn workload(client: &Client) -> Result<()> {
         .await?;
     let first = running.items.first().context("a pod runs")?;
     let (name, uid) = (first.name_any(), first.uid().context("a pod has a uid")?);
-    let log = pods
-        .logs(
-            &name,
-            &LogParams {
-                tail_lines: Some(1),
-                ..LogParams::default()
-            },
-        )
-        .await?;
+    let last_line = LogParams {
+        tail_lines: Some(1),
+        ..LogParams::default()
+    };
+    // Without a probe, a pod is ready before its program listens and says so.
+    let log = poll_until("the pod to serve", PATIENCE, || async {
+        let log = pods.logs(&name, &last_line).await?;
+        Ok(log.contains("serving").then_some(log))
+    })
+    .await?;
     ensure!(log.lines().count() == 1, "{log:?}");
+    let reached = tokio::time::timeout(PATIENCE, super::streams::reach(&pods, &name));
+    reached.await.context("streams to end")??;
     pods.evict(&name, &EvictParams::default()).await?;
     let deleted = await_condition(pods.clone(), &name, conditions::is_deleted(&uid));
     tokio::time::timeout(PATIENCE, deleted)

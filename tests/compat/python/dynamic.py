@@ -25,6 +25,8 @@ def every_kind(dynamic):
 
 def objects(dynamic):
     configmaps = dynamic.resources.get(api_version="v1", kind="ConfigMap")
+    # A controller creates it. The watch below must not see that.
+    next(configmaps.watch(namespace=NAMESPACE, field_selector="metadata.name=kube-root-ca.crt", timeout=90))
     body = {"metadata": {"name": "a", "labels": {"tier": "front"}}, "data": {"k": "v"}}
     made = configmaps.create(body=body, namespace=NAMESPACE)
     assert made.data.k == "v" and made.kind == "ConfigMap", made

@@ -17,6 +17,13 @@ def refused(call, *arguments, **options):
     raise AssertionError(f"{call.__name__} should have been refused")
 
 
+def wait_for(listing, field_selector):
+    """Waits until the namespace has a selected object."""
+    for _ in watch.Watch().stream(listing, NAMESPACE, field_selector=field_selector, timeout_seconds=90):
+        return
+    raise AssertionError(f"no object has {field_selector}")
+
+
 def configmaps(core):
     body = client.V1ConfigMap(
         metadata=client.V1ObjectMeta(name="a", labels={"tier": "front"}), data={"k": "v"}
@@ -94,11 +101,15 @@ def workloads(apps, core):
             stream.stop()
     assert ready == 1, "the deployment did not become ready"
     pods = core.list_namespaced_pod(NAMESPACE, label_selector="app=web").items
+    # Without a probe, a pod is ready before its program prints a line.
+    with core.read_namespaced_pod_log(pods[0].metadata.name, NAMESPACE, follow=True, _preload_content=False) as followed:
+        followed.readline()
     log = core.read_namespaced_pod_log(pods[0].metadata.name, NAMESPACE, tail_lines=1)
     assert len(log.splitlines()) == 1, log
     apps.patch_namespaced_deployment_scale("web", NAMESPACE, {"spec": {"replicas": 0}})
     # The API omits zeros.
     assert not apps.read_namespaced_deployment_scale("web", NAMESPACE).spec.replicas
+    wait_for(core.list_namespaced_event, "involvedObject.name=web")
     events = core.list_namespaced_event(NAMESPACE, field_selector="involvedObject.name=web").items
     assert any(event.reason == "ScalingReplicaSet" for event in events), events
     apps.delete_namespaced_deployment("web", NAMESPACE, propagation_policy="Foreground")
@@ -122,6 +133,8 @@ def main():
     assert client.VersionApi(api).get_code().major == "1"
     assert "apps" in [group.name for group in client.ApisApi(api).get_api_versions().groups]
     core.create_namespace(client.V1Namespace(metadata=client.V1ObjectMeta(name=NAMESPACE)))
+    # A controller creates it. The watch must not see that.
+    wait_for(core.list_namespaced_config_map, "metadata.name=kube-root-ca.crt")
     configmaps(core)
     watched(core)
     workloads(client.AppsV1Api(api), core)

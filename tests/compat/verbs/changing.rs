@@ -1,6 +1,7 @@
 //! Tests of `set`, `edit`, `replace`, `diff`, `apply` and `rollout`.
 
 use anyhow::{Result, ensure};
+use trireme_tests::harness::{PATIENCE, wait_until};
 
 use crate::compat::kubectl::Kubectl;
 
@@ -51,9 +52,12 @@ data:
 ";
 
 pub(super) async fn changing(kubectl: &Kubectl) -> Result<()> {
+    kubectl.ok("create namespace changing").await?;
+    kubectl
+        .ok("create deployment web --image=trireme.local/hello:1 -n changing")
+        .await?;
+    observed(kubectl).await?;
     for command in [
-        "create namespace changing",
-        "create deployment web --image=trireme.local/hello:1 -n changing",
         "rollout pause deployment/web -n changing",
         "create service clusterip web --tcp=80:8080 -n changing",
         "create role reader --verb=get --resource=pods -n changing",
@@ -64,11 +68,24 @@ pub(super) async fn changing(kubectl: &Kubectl) -> Result<()> {
     }
     for (command, said) in CHANGES {
         kubectl.says(&format!("{command} -n changing"), said).await?;
+        if command.starts_with("rollout") {
+            observed(kubectl).await?;
+        }
     }
     rollouts(kubectl).await?;
     applied(kubectl).await?;
     kubectl.ok("delete namespace changing --timeout=90s").await?;
     Ok(())
+}
+
+/// Waits until the controller has seen the deployment's spec. A template that it has not seen gets no revision.
+async fn observed(kubectl: &Kubectl) -> Result<()> {
+    let command = "get deployment web -n changing -o jsonpath={.metadata.generation}:{.status.observedGeneration}";
+    wait_until("the controller to see the deployment", PATIENCE, || async {
+        let generations = kubectl.ok(command).await?;
+        Ok(generations.split_once(':').is_some_and(|(wanted, seen)| wanted == seen))
+    })
+    .await
 }
 
 /// Rolls a deployment back to earlier revisions.
@@ -94,15 +111,6 @@ async fn rollouts(kubectl: &Kubectl) -> Result<()> {
 /// Checks `diff` without and with a change.
 async fn differences(kubectl: &Kubectl, changed: &str) -> Result<()> {
     let same = kubectl.run("diff -f -", TEXT).await?;
-    if !kubectl.is_since(27) {
-        // This version does not resolve references to parameters, neither here nor with Kubernetes.
-        ensure!(
-            same.code > 1 && same.stderr.contains("doesn't support dry-run"),
-            "{}",
-            same.stderr
-        );
-        return Ok(());
-    }
     ensure!(
         same.code == 0 && same.stdout.is_empty(),
         "{}{}",

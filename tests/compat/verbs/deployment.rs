@@ -1,7 +1,7 @@
 //! Tests the life of a deployment, from `apply` to `delete`.
 
 use anyhow::{Result, ensure};
-use trireme_tests::harness::{PATIENCE, wait_until, workspace};
+use trireme_tests::harness::workspace;
 
 use crate::compat::kubectl::Kubectl;
 
@@ -53,13 +53,9 @@ pub(super) async fn deployment(kubectl: &Kubectl) -> Result<()> {
         .says("scale deployment/hello --replicas=1", "deployment.apps/hello scaled")
         .await?;
     // Older versions have no `wait` for this, so use a loop.
-    wait_until("one replica", PATIENCE, || async {
-        let replicas = kubectl
-            .ok("get deployment hello -o jsonpath={.status.replicas}")
-            .await?;
-        Ok(replicas == "1")
-    })
-    .await?;
+    kubectl
+        .says_soon("get deployment hello -o jsonpath={.status.replicas}", "1")
+        .await?;
     if kubectl.is_since(23) {
         kubectl
             .says(
@@ -83,7 +79,9 @@ pub(super) async fn deployment(kubectl: &Kubectl) -> Result<()> {
              ...",
         )
         .await?;
-    let log = kubectl.ok("logs deployment/hello --tail=1").await?;
+    // `kubectl` can choose a pod that is being deleted.
+    kubectl.says_soon("get pods -o name", "pod/hello-*").await?;
+    let log = kubectl.shows_soon("logs deployment/hello --tail=1", "serving").await?;
     ensure!(log.lines().count() == 1, "one line was asked for: {log:?}");
     kubectl
         .says(
@@ -96,5 +94,7 @@ pub(super) async fn deployment(kubectl: &Kubectl) -> Result<()> {
             &format!("delete -f {hello} --timeout=60s"),
             "deployment.apps \"hello\" deleted*\nservice \"hello\" deleted*",
         )
-        .await
+        .await?;
+    // The next version of `kubectl` must not find them.
+    kubectl.says_soon("get replicasets,pods -o name", "").await
 }

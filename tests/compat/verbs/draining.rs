@@ -12,6 +12,10 @@ pub(super) async fn drain(kubectl: &Kubectl) -> Result<()> {
     if !kubectl.is_since(BUDGETS_SINCE) {
         return Ok(());
     }
+    // The scheduler avoids a node that still has the taint of its start.
+    kubectl
+        .says_soon("get nodes -o jsonpath={.items[*].spec.taints}", "")
+        .await?;
     let hello = workspace().join("examples/hello.yaml").display().to_string();
     kubectl.ok(&format!("apply -f {hello}")).await?;
     kubectl.ok("rollout status deployment/hello --timeout=90s").await?;
@@ -48,12 +52,13 @@ pub(super) async fn drain(kubectl: &Kubectl) -> Result<()> {
     let left = kubectl.ok(here).await?;
     ensure!(left.is_empty(), "a drained node has pods: {left}");
     kubectl.ok("rollout status deployment/hello --timeout=60s").await?;
-    kubectl.ok(counted).await?;
+    // An eviction lowers the allowed disruptions at once, and the number of healthy pods only later.
     kubectl
-        .says(
+        .says_soon(
             "get pdb hello",
-            "NAME MIN AVAILABLE MAX UNAVAILABLE ALLOWED DISRUPTIONS AGE\nhello 2 N/A 1 *s",
+            "NAME MIN AVAILABLE MAX UNAVAILABLE ALLOWED DISRUPTIONS AGE\nhello 2 N/A 1 *",
         )
         .await?;
+    kubectl.ok(counted).await?;
     Ok(())
 }

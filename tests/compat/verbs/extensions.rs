@@ -73,7 +73,8 @@ pub(super) async fn dead_extensions(kubectl: &Kubectl) -> Result<()> {
     kubectl
         .ok("wait --for=condition=Available=False --timeout=60s apiservice/v1.fish.example.com")
         .await?;
-    let listed = kubectl.ok("get apiservices").await?;
+    // A controller registers the versions of custom kinds.
+    let listed = kubectl.shows_soon("get apiservices", "v2.example.com").await?;
     for (name, rest) in [
         ("v1.fish.example.com", ["shop/fish", "False (ServiceNotFound)"]),
         ("v1.apps", ["Local", "True"]),

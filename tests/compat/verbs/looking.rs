@@ -1,7 +1,11 @@
 //! Tests of read commands: `get`, `describe`, `logs` and others.
 
+use std::process::Stdio;
+
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use trireme_tests::harness::PATIENCE;
 
 use crate::compat::kubectl::Kubectl;
 
@@ -66,26 +70,34 @@ pub(super) async fn looking(kubectl: &Kubectl) -> Result<()> {
             "Error from server (NotFound): pods \"none\" not found",
         )
         .await?;
-    let first = kubectl.ok("get events -A -o name --chunk-size=1").await?;
-    ensure!(first.lines().count() >= 1, "nodes tell what they do: {first}");
+    // The leader stores an event after the change that it tells of.
+    kubectl.shows_soon("get events -A --chunk-size=1", "NodeReady").await?;
     let described = kubectl.ok("describe node node-1").await?;
     // Older versions find events of a node only by its name in place of the uid, as kubelets once wrote them.
     if kubectl.is_since(22) {
         ensure!(described.contains("NodeReady"), "{described}");
     }
     ensure!(described.contains("AgentReady"), "{described}");
+    watch(kubectl).await
+}
+
+/// A watch begins with the objects that exist.
+async fn watch(kubectl: &Kubectl) -> Result<()> {
     kubectl.ok("create configmap one").await?;
-    let watched = kubectl
-        .run(
-            "get configmaps --field-selector=metadata.name=one --watch --output-watch-events --request-timeout=2s",
-            "",
-        )
-        .await?;
-    let second = watched.stdout.lines().nth(1).context("an event")?;
-    ensure!(
-        second.starts_with("ADDED") && second.contains("one"),
-        "{}",
-        watched.stdout
-    );
+    let mut watching = kubectl
+        .command("get configmaps --field-selector=metadata.name=one --watch --output-watch-events")
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    let stdout = watching.stdout.take().context("standard output was asked for")?;
+    let mut lines = BufReader::new(stdout).lines();
+    let after_headings = async {
+        lines.next_line().await?;
+        lines.next_line().await
+    };
+    let event = tokio::time::timeout(PATIENCE, after_headings).await??;
+    let event = event.context("the watch ended without an event")?;
+    ensure!(event.starts_with("ADDED") && event.contains("one"), "{event}");
+    watching.kill().await?;
     kubectl.says("delete configmap one", "configmap \"one\" deleted*").await
 }

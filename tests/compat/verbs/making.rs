@@ -7,7 +7,6 @@ use crate::compat::kubectl::Kubectl;
 /// Commands in the namespace `making`, with their output and the first supported minor version. Older versions request
 /// a version of the kind that is no longer served.
 const MADE: &[(&str, &str, u32)] = &[
-    ("create quota q --hard=pods=20", "resourcequota/q created", 0),
     ("create secret generic s --from-literal=a=b", "secret/s created", 0),
     (
         "create secret docker-registry r --docker-server=x.example --docker-username=u --docker-password=p",
@@ -115,6 +114,13 @@ const MADE_FOR_ALL: &[(&str, &str, &str)] = &[
 pub(super) async fn making(kubectl: &Kubectl) -> Result<()> {
     kubectl
         .says("create namespace making", "namespace/making created")
+        .await?;
+    kubectl
+        .says("-n making create quota q --hard=pods=20", "resourcequota/q created")
+        .await?;
+    // Until the controller has counted them, the quota permits no pods.
+    kubectl
+        .says_soon("-n making get quota q -o jsonpath={.status.used.pods}", "0")
         .await?;
     for (command, said, since) in MADE {
         if kubectl.is_since(*since) {

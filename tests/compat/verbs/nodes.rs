@@ -79,8 +79,8 @@ async fn access(kubectl: &Kubectl) -> Result<()> {
         "{reconciled}"
     );
     if kubectl.is_since(26) {
-        let events = kubectl.ok("events -n emptied --for=deployment/web").await?;
-        ensure!(events.contains("ScalingReplicaSet"), "{events}");
+        let events = "events -n emptied --for=deployment/web";
+        kubectl.shows_soon(events, "ScalingReplicaSet").await?;
     }
     let info = kubectl.ok("cluster-info").await?;
     ensure!(info.contains("is running at"), "{info}");
@@ -108,7 +108,7 @@ async fn certificates(kubectl: &Kubectl) -> Result<()> {
 /// Tests `create token` and `debug`.
 async fn tokens_and_debuggers(kubectl: &Kubectl) -> Result<()> {
     let pod = kubectl
-        .ok("get pods -n emptied -o jsonpath={.items[0].metadata.name}")
+        .shows_soon("get pods -n emptied -o jsonpath={.items[0].metadata.name}", "web-")
         .await?;
     if kubectl.is_since(24) {
         let token = kubectl.ok("create token default -n emptied").await?;

@@ -88,12 +88,9 @@ pub(super) async fn one_object(kubectl: &Kubectl) -> Result<()> {
         list["kind"] == "List" && list["items"][0]["kind"] == "ConfigMap",
         "kubectl names what is in a list: {list}"
     );
-    // An older version does not find the parameter, neither here nor with Kubernetes: see `diff`.
-    if kubectl.is_since(27) {
-        kubectl
-            .says("create configmap b -n shop --dry-run=server -o name", "configmap/b")
-            .await?;
-    }
+    kubectl
+        .says("create configmap b -n shop --dry-run=server -o name", "configmap/b")
+        .await?;
     kubectl
         .fails(
             "get configmap b -n shop",

@@ -164,6 +164,16 @@ specs:
           - {serviceAccountToken: {path: token, expirationSeconds: 3600}}
     sees: {"text:~/podname": main, "text:~/secret-data": value-1, "text:~/configmap-data": value-2, "mode:~/token": "644"}
 
+  # The identity of the pod.
+  - spec: ServiceAccounts should mount an API token into pods
+    sees:
+      "mode:/var/run/secrets/kubernetes.io/serviceaccount/token": "644"
+      "mode:/var/run/secrets/kubernetes.io/serviceaccount/ca.crt": "644"
+      "text:/var/run/secrets/kubernetes.io/serviceaccount/namespace": default
+  - spec: ServiceAccounts should mount projected service account token
+    volume: {projected: {sources: [{serviceAccountToken: {path: sa-token, expirationSeconds: 3600}}]}}
+    sees: {"mode:~/sa-token": "644"}
+
   # The pod's own fields as files.
   - spec: Downward API volume should provide container's cpu limit
     volume: {downwardAPI: {items: [{path: figure, resourceFieldRef: {containerName: limited, resource: limits.cpu}}]}}

@@ -61,9 +61,10 @@ fn pod(name: &str, spec: &Value) -> Value {
     let mut spec = spec.clone();
     for field in ["initContainers", "containers"] {
         for container in spec[field].as_array_mut().into_iter().flatten() {
-            container["image"] = IMAGE.into();
-            if container.get("name").is_none() {
-                container["name"] = "main".into();
+            for (key, usual) in [("image", IMAGE), ("name", "main")] {
+                if container.get(key).is_none() {
+                    container[key] = usual.into();
+                }
             }
         }
     }

@@ -55,14 +55,14 @@
 
 # Hooks and probes.
 - spec: Container Lifecycle Hook when create a pod with lifecycle hook should execute poststart exec hook properly
-  pod: {restartPolicy: Never, containers: [{args: [sleep, "10"], lifecycle: {postStart: {exec: {command: [/hello, write, /dev/termination-log, started]}}}}]}
-  becomes: {/status/containerStatuses/0/state/terminated/message: started}
+  pod: {restartPolicy: Never, containers: [{args: [pause], lifecycle: {postStart: {exec: {command: [/hello, write, /started, done]}}}, readinessProbe: {exec: {command: [/hello, exists, /started]}, periodSeconds: 1, timeoutSeconds: 30}}]}
+  becomes: {/status/containerStatuses/0/ready: true}
 - spec: Container Lifecycle Hook when create a pod with lifecycle hook should execute poststart http hook properly
   # The request is not repeated, so another container answers it that is certainly up.
   pod:
     initContainers: [{name: server, restartPolicy: Always, startupProbe: {tcpSocket: {port: 8080}, periodSeconds: 1, failureThreshold: 60}}]
     containers: [{args: [pause], lifecycle: {postStart: {httpGet: {path: /healthz, port: 8080}}}}]
-  becomes: {/status/phase: Running}
+  becomes: {/status/containerStatuses/0/started: true}
   logs: GET /healthz 200 OK
 - spec: Container Lifecycle Hook when create a pod with lifecycle hook should execute prestop exec hook properly
   pod:
@@ -85,7 +85,7 @@
     containers:
       - livenessProbe: {httpGet: {path: /healthz, port: 8080}, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 1}
         readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
-        startupProbe: {exec: {command: [/hello, fetch, "http://127.0.0.1:8080/healthz"]}, periodSeconds: 1, failureThreshold: 60}
+        startupProbe: {exec: {command: [/hello, fetch, "http://127.0.0.1:8080/healthz"]}, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 60}
   becomes: {/status/containerStatuses/0/ready: true}
   stays: {/status/containerStatuses/0/restartCount: 0}
 - spec: Probing container with readiness probe that fails should never be ready and never restart
@@ -118,3 +118,26 @@
 - spec: Sysctls should reject invalid sysctls
   pod: {securityContext: {sysctls: [{name: foo-, value: bar}, {name: kernel.shmmax, value: "100000000"}, {name: safe-and-unsafe, value: "100000000"}, {name: bar.., value: "42"}]}, containers: [{args: [pause]}]}
   refused: "spec.securityContext.sysctls[0].name"
+
+# Bad input. These are not from the suite.
+- spec: An image that does not exist
+  pod: {containers: [{image: "trireme.local/absent:1", imagePullPolicy: Never}]}
+  becomes: {/status/containerStatuses/0/state/waiting/reason: ErrImageNeverPull}
+- spec: A command that is not there
+  pod: {restartPolicy: Never, containers: [{command: [/absent]}]}
+  becomes: {/status/phase: Failed, /status/containerStatuses/0/state/terminated/reason: StartError}
+- spec: A volume whose source is missing
+  pod: {containers: [{args: [pause]}], volumes: [{name: files, configMap: {name: absent}}]}
+  becomes: {/status/containerStatuses/0/state/waiting/reason: ContainerCreating}
+  stays: {/status/phase: Pending}
+- spec: A volume of huge pages
+  pod: {containers: [{args: [pause]}], volumes: [{name: pages, emptyDir: {medium: HugePages}}]}
+  becomes: {/status/containerStatuses/0/state/waiting/message: "volume \"pages\": Trireme's nodes offer no huge pages; use the medium Memory"}
+- spec: Security settings that contradict each other
+  pod: {securityContext: {runAsNonRoot: true}, containers: [{args: [pause], securityContext: {runAsUser: 0}}]}
+  becomes: {/status/containerStatuses/0/state/waiting/reason: CreateContainerConfigError}
+- spec: A probe that never answers, of a container that ignores SIGTERM
+  pod:
+    terminationGracePeriodSeconds: 1
+    containers: [{args: [child, sleep, "3600"], livenessProbe: {exec: {command: [/hello, sleep, "3600"]}, periodSeconds: 1, failureThreshold: 1}}]
+  becomes: {/status/containerStatuses/0/lastState/terminated/exitCode: 137}

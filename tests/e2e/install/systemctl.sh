@@ -19,8 +19,11 @@ is_ready() {
 
 case $verb in
     show) [ "${words[2]}" = ActiveState ] && runs "$process" && echo active ;;
+    is-active) runs "$process" || exit 3 ;;
     start)
+        runs "$process" && exit 0
         unit=/etc/systemd/system/$service.service
+        [ -e "$unit" ] || unit=/usr/lib/systemd/system/$service.service
         environment=$(sed -n 's/^EnvironmentFile=-//p' "$unit")
         set -a
         [ ! -e "$environment" ] || . "$environment"
@@ -32,11 +35,14 @@ case $verb in
             sleep 0.1
         done
         ;;
-    disable)
-        runs "$process" || exit 0
-        kill "$process"
-        while runs "$process"; do sleep 0.1; done
-        rm "/run/$service.pid"
+    disable | stop)
+        for service in "${words[@]:1}"; do
+            process=$(cat "/run/$service.pid" 2>/dev/null)
+            runs "$process" || continue
+            kill "$process"
+            while runs "$process"; do sleep 0.1; done
+            rm "/run/$service.pid"
+        done
         ;;
 esac
 exit 0

@@ -4,6 +4,7 @@
 //! the runner checks that they terminate, do not panic, and stay within their memory limit.
 
 mod api;
+mod expression;
 mod machine;
 mod owners;
 mod snapshot;
@@ -249,6 +250,17 @@ pub static ALL: &[Target] = &[
         (192 * MIB, 2 * KIB),
         api::YAML_WORDS
     ),
+    Target {
+        keeps_seeds: false,
+        ..target!(
+            "expression",
+            "an expression in CEL, compiled and evaluated",
+            expression::evaluate,
+            expression::seeds,
+            (256 * MIB, 16 * KIB),
+            expression::WORDS
+        )
+    },
     target!(
         "quantity",
         "an amount of a resource",

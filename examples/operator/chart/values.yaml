@@ -1,0 +1,1 @@
+image: trireme.local/site-operator:1
