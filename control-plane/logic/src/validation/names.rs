@@ -36,9 +36,15 @@ pub fn object_name_prefix(rule: NameRule, prefix: &str) -> Vec<String> {
     if rule == NameRule::PathSegment {
         return path_characters(prefix);
     }
-    // Like Kubernetes, validate the prefix as if more characters followed its last dash.
+    // Like Kubernetes' `maskTrailingDash`, replace the last dash and the character before it with one letter. So every valid name
+    // with a dash after it is a valid prefix, also the longest. Controllers make the prefixes of pods in this way.
     match prefix.strip_suffix('-') {
-        Some(stem) if !stem.is_empty() => object_name(rule, &format!("{stem}a")),
+        Some(stem) if !stem.is_empty() => {
+            let mut masked = stem.to_owned();
+            masked.pop();
+            masked.push('a');
+            object_name(rule, &masked)
+        }
         _ => object_name(rule, prefix),
     }
 }
@@ -432,6 +438,13 @@ mod tests {
         assert!(!object_name_prefix(NameRule::DnsSubdomain, "Web-").is_empty());
         assert!(!object_name_prefix(NameRule::DnsSubdomain, "-").is_empty());
         assert!(object_name_prefix(NameRule::PathSegment, "..").is_empty());
+    }
+
+    #[test]
+    fn the_longest_name_with_a_dash_is_a_valid_prefix() {
+        let longest = "a".repeat(limits::DNS_SUBDOMAIN_BYTES);
+        assert!(object_name_prefix(NameRule::DnsSubdomain, &format!("{longest}-")).is_empty());
+        assert!(!object_name_prefix(NameRule::DnsSubdomain, &format!("{longest}a-")).is_empty());
     }
 
     #[test]
