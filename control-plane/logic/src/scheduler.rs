@@ -21,6 +21,7 @@ mod neighbours;
 mod node_selector;
 mod node_state;
 mod nodes;
+mod panics;
 mod pass;
 mod preemption;
 pub mod profile;
@@ -31,7 +32,10 @@ mod report;
 mod scores;
 mod shape;
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use trireme_proto::api::{core::v1::Pod, meta::v1::Time, scheduling::v1alpha2::PodGroup};
 
@@ -136,6 +140,10 @@ pub struct Scheduler {
     shapes: Shapes,
     devices: DeviceCache,
     rooms: Rooms,
+    /// Pod about which the running pass decides. It stays set if the pass panics.
+    deciding: Option<Arc<ObjectKey>>,
+    /// Pods at which a pass panicked, with the time in milliseconds.
+    panicked: BTreeMap<ObjectKey, u64>,
 }
 
 /// Limits of the work in one pass, after which its decisions are written.
@@ -211,6 +219,7 @@ impl Scheduler {
                 self.shapes = Shapes::default();
             }
             self.queue.fill(world, &self.profiles);
+            self.set_panicked_aside(world, now_ms);
         }
         self.reported.clear();
         let turns = self.queue.begin_pass(now_ms, self.limits.pods);
@@ -252,6 +261,7 @@ impl Scheduler {
             next: usize::try_from(options.seed % count).unwrap_or(0),
             turn: &mut self.turn,
             rooms: &mut self.rooms,
+            deciding: &mut self.deciding,
             decided_groups: BTreeSet::new(),
             within: None,
         }

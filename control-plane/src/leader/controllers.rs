@@ -2,6 +2,8 @@
 //!
 //! One task receives changes, queues the affected keys, and reconciles them against the world. Writes run in tasks of
 //! their own. A key is reconciled again only after the world contains the key's last write.
+//!
+//! A panic in a controller's decision is logged, and stops neither the other keys nor the server.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -12,12 +14,12 @@ use trireme_logic::{
     controllers::node_lifecycle::NAME as NODE_LIFECYCLE,
     controllers::recognition::unrecognized,
     object::ObjectKey,
-    world::Change,
+    world::{Change, World},
 };
 use trireme_proto::api::meta::v1::Time;
 
 use super::{
-    LoopContext, certificates,
+    LoopContext, catch_panic, certificates,
     metrics::QueueObserver,
     work_queue::{Completion, WorkItem, WorkQueue},
     writes::{carry_out, carry_out_all},
@@ -128,7 +130,7 @@ impl Driver {
         let (controllers, queue) = (&self.controllers, &mut self.queue);
         self.context.world.read(|world| {
             for (index, controller) in controllers.iter().enumerate() {
-                for key in controller.all_keys(world) {
+                for key in all_keys(&**controller, world) {
                     queue.touch(WorkItem { controller: index, key });
                 }
             }
@@ -140,9 +142,7 @@ impl Driver {
         let (controllers, queue) = (&self.controllers, &mut self.queue);
         self.context.world.read(|world| {
             for (index, controller) in controllers.iter().enumerate() {
-                let mut keys = BTreeSet::new();
-                controller.keys_for(change, world, &mut keys);
-                for key in keys {
+                for key in keys_for(&**controller, change, world) {
                     queue.touch(WorkItem { controller: index, key });
                 }
             }
@@ -179,7 +179,9 @@ impl Driver {
             // Use one time for both, because the clock may be set in between.
             let now = self.context.now();
             let span = TimedSpan::reconcile(self.controllers[item.controller].name(), &item.key);
-            let mut outcome = span.span().in_scope(|| self.reconcile(&item, now));
+            let Some(mut outcome) = span.span().in_scope(|| self.reconcile(&item, now)) else {
+                continue;
+            };
             if let Some(order) = outcome.certificate_order.take() {
                 let (authority, environment) = (self.context.authorities.issuer(), &self.context.environment);
                 let authorizer = self.context.world.authorizer();
@@ -237,15 +239,64 @@ impl Driver {
         })
     }
 
-    fn reconcile(&self, item: &WorkItem, now: Time) -> Outcome {
+    fn reconcile(&mut self, item: &WorkItem, now: Time) -> Option<Outcome> {
         let context = Context {
             now,
             seed: self.context.seed(),
         };
+        let controller = &*self.controllers[item.controller];
+        let (queue, observer) = (&mut self.queue, &self.observer);
         self.context
             .world
-            .read(|world| self.controllers[item.controller].reconcile(world, &item.key, &context))
+            .read(|world| reconcile_or_retry(controller, world, item, &context, queue, observer))
     }
+}
+
+/// Reconciles a key that is in flight. After a panic, queues the key with backoff and returns `None`.
+fn reconcile_or_retry(
+    controller: &dyn Controller,
+    world: &World,
+    item: &WorkItem,
+    context: &Context,
+    queue: &mut WorkQueue,
+    observer: &QueueObserver,
+) -> Option<Outcome> {
+    match catch_panic(|| controller.reconcile(world, &item.key, context)) {
+        Ok(outcome) => Some(outcome),
+        Err(error) => {
+            tracing::error!(controller = controller.name(), key = %item.key, %error, "reconcile panicked; retrying");
+            observer.note_panic(item);
+            queue.complete(item.clone(), Completion::Failed { revision: 0 }, 0, Instant::now());
+            None
+        }
+    }
+}
+
+/// Returns the keys that a change affects. After a panic they are not known, so all keys count.
+fn keys_for(controller: &dyn Controller, change: &Change, world: &World) -> BTreeSet<ObjectKey> {
+    let mut keys = BTreeSet::new();
+    if let Err(error) = catch_panic(|| controller.keys_for(change, world, &mut keys)) {
+        tracing::error!(
+            controller = controller.name(),
+            key = %change.key,
+            %error,
+            "controller panicked at a change; reconciling all its keys"
+        );
+        keys.extend(all_keys(controller, world));
+    }
+    keys
+}
+
+/// Returns all keys of a controller; none after a panic.
+fn all_keys(controller: &dyn Controller, world: &World) -> BTreeSet<ObjectKey> {
+    catch_panic(|| controller.all_keys(world)).unwrap_or_else(|error| {
+        tracing::error!(
+            controller = controller.name(),
+            %error,
+            "controller panicked while listing its keys; it reconciles only objects that change"
+        );
+        BTreeSet::new()
+    })
 }
 
 async fn execute(
@@ -310,7 +361,11 @@ async fn tell_refusal(context: &LoopContext, controller: &dyn Controller, item: 
     };
     let told = context
         .world
-        .read(|world| controller.on_refusal(world, &item.key, refusal, &present));
+        .read(|world| catch_panic(|| controller.on_refusal(world, &item.key, refusal, &present)))
+        .unwrap_or_else(|error| {
+            tracing::error!(controller = controller.name(), key = %item.key, %error, "report of a refusal panicked");
+            Outcome::default()
+        });
     context.record_events(controller.name(), told.events);
     // If this write fails, too, the next attempt repeats it.
     carry_out(&context.registry, &context.permit(controller.name()), told.writes)
@@ -326,7 +381,55 @@ fn duration_until(now: Time, at: Time) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use trireme_store::metrics::Page;
+
     use super::*;
+    use crate::{leader::LeaderMetrics, limits::RECONCILE_RETRY_INITIAL_MS};
+
+    /// Panics for the key `bad`.
+    struct Faulty;
+
+    impl Controller for Faulty {
+        fn name(&self) -> &'static str {
+            "faulty-controller"
+        }
+
+        fn keys_for(&self, _change: &Change, _world: &World, _keys: &mut BTreeSet<ObjectKey>) {}
+
+        fn all_keys(&self, _world: &World) -> BTreeSet<ObjectKey> {
+            BTreeSet::from([ObjectKey::new("default", "bad"), ObjectKey::new("default", "good")])
+        }
+
+        fn reconcile(&self, _world: &World, key: &ObjectKey, _context: &Context) -> Outcome {
+            assert_ne!(key.name, "bad");
+            Outcome::default()
+        }
+    }
+
+    #[test]
+    fn a_panic_for_one_key_stops_no_other_key() {
+        let (world, metrics, mut queue) = (World::new(), LeaderMetrics::default(), WorkQueue::default());
+        let observer = QueueObserver::new(&metrics, std::iter::once(Faulty.name()));
+        let context = Context {
+            now: Time { seconds: 0, nanos: 0 },
+            seed: 0,
+        };
+        for key in all_keys(&Faulty, &world) {
+            queue.touch(WorkItem { controller: 0, key });
+        }
+        for (name, is_decided) in [("bad", false), ("good", true)] {
+            let item = queue.take().unwrap();
+            let outcome = reconcile_or_retry(&Faulty, &world, &item, &context, &mut queue, &observer);
+            assert_eq!((item.key.name.as_str(), outcome.is_some()), (name, is_decided));
+        }
+        assert!(queue.take().is_none(), "the retry waits for its backoff");
+        queue.fire_timers(Instant::now() + Duration::from_millis(RECONCILE_RETRY_INITIAL_MS));
+        assert_eq!(queue.take().unwrap().key.name, "bad");
+        let mut page = Page::default();
+        metrics.collect_controllers(&mut page);
+        let line = "controller_runtime_reconcile_panics_total{controller=\"faulty\"} 1";
+        assert!(page.to_text().contains(line));
+    }
 
     #[test]
     fn a_distant_time_is_not_due() {

@@ -19,7 +19,11 @@ mod well_known;
 mod work_queue;
 mod writes;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 use trireme_logic::{
@@ -214,6 +218,17 @@ fn matters(world: &World, node: &str) -> bool {
     world.get::<Node>(&ObjectKey::new("", node)).is_some() || world.pods_on_node(node).next().is_some()
 }
 
+/// Runs a decision that only reads the world, and returns the message of its panic as the error. The next leader would panic at
+/// the same object, so ending the process does not help. The caller must not rely on state that `decide` has changed in part.
+///
+/// Call it inside [`WorldCache::read`]: a lock that a writer has poisoned must still end the process.
+fn catch_panic<R>(decide: impl FnOnce() -> R) -> Result<R, String> {
+    catch_unwind(AssertUnwindSafe(decide)).map_err(|payload| match payload.downcast::<String>() {
+        Ok(message) => *message,
+        Err(other) => String::from(other.downcast_ref::<&str>().copied().unwrap_or("no message")),
+    })
+}
+
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -247,7 +262,7 @@ pub(crate) async fn run(
             changed = controllers.changed() => if changed.is_err() { return },
             Some(ended) = loops.join_next() => {
                 if let Err(error) = ended && error.is_panic() {
-                    // The next leader would panic at the same decision, so end the process with an error.
+                    // The panic was not in a decision (see `catch_panic`), so shared state may be damaged.
                     std::panic::resume_unwind(error.into_panic());
                 }
                 return;

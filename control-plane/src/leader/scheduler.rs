@@ -13,7 +13,7 @@ use trireme_logic::{
 };
 
 use super::{
-    LoopContext,
+    LoopContext, catch_panic,
     metrics::{PassSummary, SchedulingObserver},
     millis,
     writes::carry_out_all,
@@ -22,6 +22,9 @@ use crate::{limits::SCHEDULING_PASS_PODS, trace::TimedSpan};
 
 /// Pause after a pass of which a write failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Pause after a panic outside the decision about a pod. The next pass probably panics, too.
+const PANIC_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
 pub(super) async fn run(context: Arc<LoopContext>) {
@@ -77,7 +80,21 @@ async fn run_pass(
 ) -> Option<()> {
     let began = Instant::now();
     let span = TimedSpan::scheduling_pass();
-    let (mut outcome, summary) = span.span().in_scope(|| decide(context, scheduler, observer, now_ms));
+    let decided = span.span().in_scope(|| decide(context, scheduler, observer, now_ms));
+    let (mut outcome, summary) = match decided {
+        Ok(decided) => decided,
+        Err(error) => {
+            drop(span);
+            if let Some(pod) = scheduler.restart_after_panic(now_ms) {
+                tracing::error!(%pod, %error, "scheduler panicked; setting the pod aside");
+                tokio::task::yield_now().await;
+            } else {
+                tracing::error!(%error, "scheduler panicked; retrying");
+                tokio::time::sleep(PANIC_PAUSE).await;
+            }
+            return Some(());
+        }
+    };
     span.note_decision();
     span.set("writes", outcome.writes.len());
     if outcome.writes.is_empty() {
@@ -113,21 +130,24 @@ async fn run_pass(
     context.world.wait_for(written.revision).await.ok()
 }
 
+/// Runs a pass without its writes. The error is the message of a panic.
 fn decide(
     context: &LoopContext,
     scheduler: &mut Scheduler,
     observer: &mut SchedulingObserver<'_>,
     now_ms: u64,
-) -> (Outcome, PassSummary) {
+) -> Result<(Outcome, PassSummary), String> {
     let options = Options {
         limit: SCHEDULING_PASS_PODS,
         seed: context.seed(),
         now: context.now(),
     };
     context.world.read(|world| {
-        let began = Instant::now();
-        let decisions = scheduler.pass(world, &options, now_ms);
-        let summary = observer.summarize(world, &decisions, began.elapsed());
-        (decisions.outcome(world, &options), summary)
+        catch_panic(|| {
+            let began = Instant::now();
+            let decisions = scheduler.pass(world, &options, now_ms);
+            let summary = observer.summarize(world, &decisions, began.elapsed());
+            (decisions.outcome(world, &options), summary)
+        })
     })
 }

@@ -1,6 +1,6 @@
 //! One pass of the scheduler.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use trireme_proto::api::core::v1::Pod;
 
@@ -50,6 +50,8 @@ pub(super) struct Pass<'w, 's> {
     /// The same for profiles without preferences. It is kept from pass to pass.
     pub(super) turn: &'s mut usize,
     pub(super) rooms: &'s mut Rooms,
+    /// Pod about which the pass decides now.
+    pub(super) deciding: &'s mut Option<Arc<ObjectKey>>,
     /// PodGroups that this pass has tried.
     pub(super) decided_groups: BTreeSet<ObjectKey>,
     /// Domain in which the present group must stay.
@@ -92,6 +94,7 @@ impl<'w> Pass<'w, '_> {
             if self.is_at_limit(&decisions) {
                 break;
             }
+            *self.deciding = Some(Arc::clone(&turn.pod));
             let Some(pod) = self.world.get(&turn.pod).filter(|pod| is_ours(pod, self.profiles)) else {
                 self.queue.remove(&turn.pod);
                 continue;
@@ -115,6 +118,7 @@ impl<'w> Pass<'w, '_> {
                 Err(refusal) => self.refuse(&class, refusal, &mut decisions),
             }
         }
+        *self.deciding = None;
         // Assigned pods leave the queue once the world shows their nodes.
         decisions.more = self.queue.ready_count() > decisions.bindings.len();
         decisions

@@ -23,6 +23,7 @@ pub(super) struct QueueMetrics(Mutex<BTreeMap<&'static str, Arc<ControllerMetric
 struct ControllerMetrics {
     adds: Counter,
     retries: Counter,
+    panics: Counter,
     depth: AtomicU64,
     waits: Histogram,
     reconciles: Histogram,
@@ -33,6 +34,7 @@ impl Default for ControllerMetrics {
         Self {
             adds: Counter::default(),
             retries: Counter::default(),
+            panics: Counter::default(),
             depth: AtomicU64::new(0),
             waits: Histogram::of_durations(DURATION_BOUNDS_US),
             reconciles: Histogram::of_durations(DURATION_BOUNDS_US),
@@ -48,6 +50,9 @@ impl QueueMetrics {
         page.counts("workqueue_adds_total", "Keys that became due.", "name", adds);
         let retries = each().map(|(name, metrics)| (name, metrics.retries.get()));
         page.counts("workqueue_retries_total", "Reconciles that failed.", "name", retries);
+        let panics = each().map(|(name, metrics)| (name, metrics.panics.get()));
+        let help = "Reconciles that panicked.";
+        page.counts("controller_runtime_reconcile_panics_total", help, "controller", panics);
         let depths = each().map(|(name, metrics)| (name, metrics.depth.load(Ordering::Relaxed) as f64));
         page.gauges("workqueue_depth", "Keys that are due.", "name", depths);
         let (mut waits, mut reconciles) = (Vec::new(), Vec::new());
@@ -102,6 +107,13 @@ impl QueueObserver {
             metrics.depth.fetch_sub(1, Ordering::Relaxed);
             metrics.waits.observe_duration(now.saturating_duration_since(since));
         }
+    }
+
+    /// Counts a reconcile that has panicked and is retried.
+    pub(in crate::leader) fn note_panic(&self, item: &WorkItem) {
+        let metrics = &self.controllers[item.controller];
+        metrics.panics.add(1);
+        metrics.retries.add(1);
     }
 
     /// Counts a reconcile that has ended.
