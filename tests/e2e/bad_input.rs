@@ -45,19 +45,41 @@ fn small() -> ClusterOptions {
     }
 }
 
-/// Names of objects that the leader makes soon after the start.
-const MADE_BY_THE_LEADER: [&str; 4] = ["kubernetes", "kube-dns", "cluster-network", "kube-root-ca.crt"];
-
 /// Returns everything that an error could change: all objects with their versions, all servers and all tokens.
 async fn fingerprint(cluster: &Cluster) -> Result<String> {
     let kinds = "configmaps,deployments,replicasets,pods,services,namespaces,nodes,secrets";
-    let columns = "custom-columns=KIND:.kind,NAME:.metadata.name,VERSION:.metadata.resourceVersion";
-    let objects = cluster.ok(&["get", kinds, "-A", "-o", columns]).await?;
-    let is_ours = |line: &&str| !line.split_whitespace().any(|word| MADE_BY_THE_LEADER.contains(&word));
-    let objects: Vec<&str> = objects.lines().filter(is_ours).collect();
+    let objects: Vec<String> = cluster.items(&[kinds, "-A"]).await?.iter().map(line_of).collect();
     let members = cluster.ok(&["cluster", "members"]).await?;
     let tokens = cluster.json(&["token", "list"]).await?;
-    Ok(format!("{objects:#?}\n{members}\n{tokens:#}"))
+    Ok(format!("{}\n{members}\n{tokens:#}", objects.join("\n")))
+}
+
+/// Returns the line of an object in a fingerprint.
+fn line_of(object: &Value) -> String {
+    let (kind, metadata) = (text(object, "/kind"), &object["metadata"]);
+    let (namespace, name) = (text(metadata, "/namespace"), text(metadata, "/name"));
+    // An agent changes the status of its node at any time, and with it the version.
+    let state = if kind == "Node" {
+        json!([
+            metadata["uid"],
+            metadata["labels"],
+            metadata["annotations"],
+            object["spec"]
+        ])
+    } else {
+        metadata["resourceVersion"].clone()
+    };
+    format!("{kind} {namespace}/{name} {state}")
+}
+
+/// Checks that the cluster still has the fingerprint `before` after the mistake `name`.
+async fn is_unchanged(cluster: &Cluster, name: &str, before: &str) -> Result<()> {
+    let after = fingerprint(cluster).await?;
+    ensure!(
+        before == after,
+        "{name} changed something\nbefore:\n{before}\nafter:\n{after}"
+    );
+    Ok(())
 }
 
 /// Checks that the output has one error line with all texts, and one help line.
@@ -121,12 +143,7 @@ async fn check(cluster: &Cluster, mistakes: &[Mistake<'_>]) -> Result<()> {
     for mistake in mistakes {
         let output = cluster.run_with_input(mistake.arguments, mistake.input).await?;
         is_clear(mistake.name, &output, mistake.code, mistake.says)?;
-        let after = fingerprint(cluster).await?;
-        ensure!(
-            before == after,
-            "{} changed something:\n{before}\n{after}",
-            mistake.name
-        );
+        is_unchanged(cluster, mistake.name, &before).await?;
     }
     Ok(())
 }
@@ -489,8 +506,7 @@ async fn refuse_tokens(cluster: &Cluster, other: &Cluster) -> Result<()> {
         let joined = [&arguments[..], &["--join", &server, "--token", token]].concat();
         let output = must_give_up(cluster, name, &joined).await?;
         is_clear(name, &output, *code, says)?;
-        let after = fingerprint(cluster).await?;
-        ensure!(before == after, "{name} changed something:\n{before}\n{after}");
+        is_unchanged(cluster, name, &before).await?;
     }
 
     // Servers: with a node's token, and without a token.
@@ -505,7 +521,7 @@ async fn refuse_tokens(cluster: &Cluster, other: &Cluster) -> Result<()> {
     let output = must_give_up(cluster, "an empty folder", &arguments).await?;
     is_clear("an empty folder", &output, code::USAGE, &["--cluster-init"])?;
     ensure!(!data.exists(), "a server that did not join left {}", data.display());
-    ensure!(before == fingerprint(cluster).await?);
+    is_unchanged(cluster, "a refused server", &before).await?;
     a_folder_is_of_one_cluster(cluster, other, &server, &for_servers).await
 }
 
@@ -558,9 +574,8 @@ async fn a_folder_is_of_one_cluster(cluster: &Cluster, other: &Cluster, server: 
     )?;
 
     ensure!(files == contents(&data)?, "the folder was touched");
-    let after = (fingerprint(cluster).await?, fingerprint(other).await?);
-    ensure!(before == after, "{before:?}\n{after:?}");
-    Ok(())
+    is_unchanged(cluster, "another cluster's folder", &before.0).await?;
+    is_unchanged(other, "a copy of its own folder", &before.1).await
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
@@ -628,8 +643,7 @@ async fn tell_ports(cluster: &Cluster) -> Result<()> {
     ];
     let output = must_give_up(cluster, "up", &up).await?;
     is_clear("up", &output, code::LOCAL, &[port, "in use"])?;
-    ensure!(before == fingerprint(cluster).await?);
-    Ok(())
+    is_unchanged(cluster, "a taken port", &before).await
 }
 
 #[tokio::test]
@@ -697,9 +711,7 @@ async fn refuse_certificates(cluster: &Cluster, other: &Cluster) -> Result<()> {
     let elsewhere = address(other).await?;
     let output = cluster.run(&["get", "pods", "--server", &elsewhere]).await?;
     is_clear("another cluster's server", &output, code::OTHER, &[])?;
-    let after = fingerprint(cluster).await?;
-    ensure!(before == after, "{before}\n{after}");
-    Ok(())
+    is_unchanged(cluster, "a node's certificate", &before).await
 }
 
 #[tokio::test]

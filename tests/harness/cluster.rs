@@ -18,7 +18,7 @@ use tokio::process::Command;
 use trireme_client::{Client, ClientConfig, Kubeconfig};
 pub use trireme_proto::v1::Member;
 
-use super::{ports::free_ports, reserve::reserve, wait::poll_until};
+use super::{initial::wait_for_initial_objects, ports::free_ports, reserve::reserve, wait::poll_until};
 
 /// Timeout for anything that normally takes seconds.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -116,8 +116,16 @@ fn range_flags(number: u8) -> [String; 4] {
 }
 
 impl Cluster {
-    /// Starts a cluster and waits until it has a quorum and its nodes are ready.
-    pub async fn start(mut options: ClusterOptions) -> Result<Self> {
+    /// Starts a cluster and waits until it has a quorum, ready nodes, and the objects that it creates by itself.
+    pub async fn start(options: ClusterOptions) -> Result<Self> {
+        let cluster = Self::launch(options).await?;
+        let client = cluster.client()?;
+        cluster.with_logs(wait_for_initial_objects(&client).await)?;
+        Ok(cluster)
+    }
+
+    /// Starts a cluster and waits only for `trireme up`. Namespaces and other initial objects can still be missing.
+    pub async fn launch(mut options: ClusterOptions) -> Result<Self> {
         ensure!(
             options.trireme.is_file(),
             "{} does not exist: build it with `cargo build -p trireme`, or run `./x test`",

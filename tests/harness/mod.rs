@@ -2,6 +2,7 @@
 
 mod cluster;
 pub mod etcd;
+mod initial;
 mod look;
 mod metrics;
 mod namespace;
