@@ -85,6 +85,10 @@ async fn pods_are_reached(cluster: &Cluster) -> Result<()> {
     cluster
         .ok(&["wait", "pod/target", "--for=condition=Ready", "--timeout", "90s"])
         .await?;
+    // A pod without a probe is ready before its program listens.
+    cluster
+        .until_printed(&["logs", "target"], &["hello: serving on http://"])
+        .await?;
     for member in cluster.members().await? {
         let through = ["--server", &member.api_address];
         by_the_command_line(cluster, &through)
