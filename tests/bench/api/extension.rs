@@ -3,7 +3,7 @@
 //! The custom objects have the same fields and values as the PodTemplates with which they are compared. Each kind gets
 //! a cluster of its own.
 
-use std::{path::PathBuf, time::Duration};
+use std::{ops::Range, path::PathBuf, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -82,6 +82,8 @@ struct Costs {
     watch: f64,
     stored_bytes: f64,
     resident_bytes: f64,
+    /// Memory of each further object, when the objects are doubled. Caches of a fixed size are full by then. Only for custom objects.
+    further_bytes: f64,
 }
 
 /// A cluster with a connection to each server.
@@ -116,10 +118,9 @@ async fn costs(options: &ExtensionOptions, kind: &Kind) -> Result<Costs> {
         kind.path(),
         revision(&bench.cluster).await?
     );
-    let before: u64 = resident(&bench.cluster).await?.iter().sum();
-    let (create, ()) = tokio::try_join!(bench.create(kind, "", count), bench.watch(&watch, count))?;
-    tokio::time::sleep(SETTLE).await;
-    let after: u64 = resident(&bench.cluster).await?.iter().sum();
+    let before = bench.resident_bytes().await?;
+    let (create, ()) = tokio::try_join!(bench.create(kind, "", 0..count), bench.watch(&watch, count))?;
+    let resident_bytes = (bench.resident_bytes().await? - before) / count as f64;
     let asked = Asked::connect(&bench.cluster, &bench.cluster.leader().await?).await?;
     let listed = asked.list(&kind.path(), READERS).await?;
     ensure!(listed.objects == count, "{} of {count} objects", listed.objects);
@@ -128,12 +129,19 @@ async fn costs(options: &ExtensionOptions, kind: &Kind) -> Result<Costs> {
         bench.watch(&watch, count).await?;
     }
     let watched = servers_cpu(&bench.cluster).await?.saturating_sub(cpu_before);
+    let mut further_bytes = 0.0;
+    if kind.group == GROUP {
+        let before = bench.resident_bytes().await?;
+        bench.create(kind, "", count..2 * count).await?;
+        further_bytes = (bench.resident_bytes().await? - before) / count as f64;
+    }
     Ok(Costs {
         create,
         list: micros_each(listed.cpu, count * READERS),
         watch: micros_each(watched, count * READERS),
         stored_bytes: bench.stored_bytes(kind).await? as f64,
-        resident_bytes: after.saturating_sub(before) as f64 / (count * bench.channels.len()) as f64,
+        resident_bytes,
+        further_bytes,
     })
 }
 
@@ -144,20 +152,27 @@ fn cost_figures(count: usize, custom: Costs, built_in: Costs) -> Vec<Figure> {
         target: format!("at most {COST_RATIO_MAX}x"),
         reached: Some(custom <= COST_RATIO_MAX * built_in),
     };
-    let beside = custom.resident_bytes - custom.stored_bytes;
+    let memory = |name: String, bytes: f64| Figure {
+        name,
+        value: format!("{bytes:.0} bytes"),
+        target: "at most 1 KB".to_owned(),
+        reached: Some(bytes <= 1_024.0),
+    };
     vec![
         cpu("create", custom.create, built_in.create),
         cpu("list", custom.list, built_in.list),
         cpu("watch", custom.watch, built_in.watch),
-        Figure {
-            name: format!(
+        memory(
+            format!(
                 "memory of a server per custom object, beside its {:.0} stored bytes [PodTemplate {:.0} in all]",
                 custom.stored_bytes, built_in.resident_bytes
             ),
-            value: format!("{beside:.0} bytes"),
-            target: "at most 1 KB".to_owned(),
-            reached: Some(beside <= 1_024.0),
-        },
+            custom.resident_bytes - custom.stored_bytes,
+        ),
+        memory(
+            format!("the same for each of {count} further objects"),
+            custom.further_bytes - custom.stored_bytes,
+        ),
     ]
 }
 
@@ -282,11 +297,18 @@ impl Bench {
         Ok(())
     }
 
-    /// Creates objects. Returns the CPU time for each, in microseconds.
-    async fn create(&self, kind: &Kind, query: &str, count: usize) -> Result<f64> {
-        let path = &format!("{}{query}", kind.path());
+    /// Returns the mean memory of the servers, when they have come to rest.
+    async fn resident_bytes(&self) -> Result<f64> {
+        tokio::time::sleep(SETTLE).await;
+        let bytes: u64 = resident(&self.cluster).await?.iter().sum();
+        Ok(bytes as f64 / self.channels.len() as f64)
+    }
+
+    /// Creates the objects with these numbers. Returns the CPU time for each, in microseconds.
+    async fn create(&self, kind: &Kind, query: &str, numbers: Range<usize>) -> Result<f64> {
+        let (path, count) = (&format!("{}{query}", kind.path()), numbers.len());
         let cpu_before = servers_cpu(&self.cluster).await?;
-        stream::iter(0..count)
+        stream::iter(numbers)
             .map(|number| async move { self.post(number, path, &kind.object(number)).await })
             .buffer_unordered(CLIENTS)
             .try_collect::<Vec<()>>()
@@ -297,8 +319,8 @@ impl Bench {
 
     /// Creates objects without storing them. Returns the CPU time for each in the better of two rounds.
     async fn dry_run(&self, kind: &Kind, count: usize) -> Result<f64> {
-        let first = self.create(kind, "?dryRun=All", count).await?;
-        Ok(first.min(self.create(kind, "?dryRun=All", count).await?))
+        let first = self.create(kind, "?dryRun=All", 0..count).await?;
+        Ok(first.min(self.create(kind, "?dryRun=All", 0..count).await?))
     }
 
     /// Reads a watch until it has delivered `count` events.

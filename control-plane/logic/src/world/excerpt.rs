@@ -9,6 +9,7 @@ use trireme_proto::api::{
     meta::v1::ManagedFieldsEntry,
 };
 
+use super::marks::label_mark;
 use crate::{
     facts::{
         jobs,
@@ -28,8 +29,8 @@ const KEPT_ANNOTATIONS: [&str; 5] = [
     jobs::INDEX_IGNORED_FAILURES,
 ];
 
-/// Removes managed fields, from a pod also the fields that only its node needs, and from a custom object all that its kind
-/// defines.
+/// Removes managed fields, from a pod also the fields that only its node needs, and from a custom object its labels, its
+/// annotations and all that its kind defines. The world still finds a custom object by its labels.
 pub fn take_excerpt(object: &mut dyn Object) {
     // Each entry would keep the whole decoded buffer alive. The registry still has these fields when a loop writes the
     // object.
@@ -44,7 +45,7 @@ pub fn take_excerpt(object: &mut dyn Object) {
         excerpt_pod(pod);
     }
     if let Some(custom) = object.as_any_mut().downcast_mut::<CustomObject>() {
-        custom.take_excerpt();
+        custom.take_excerpt(label_mark);
     }
 }
 

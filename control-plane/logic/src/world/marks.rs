@@ -22,6 +22,7 @@ use trireme_proto::{
 use super::table::TypeKey;
 use crate::{
     kind::{Kind as _, KindInfo},
+    kinds::custom::CustomObject,
     object::{Object, ObjectKey},
 };
 
@@ -219,7 +220,7 @@ fn carry_the_same(info: &KindInfo, old: &dyn Object, new: &dyn Object) -> bool {
     let is_same = |path: &&str| old.selectable_field(path) == new.selectable_field(path);
     old.metadata().labels == new.metadata().labels
         && fields_of(info).iter().all(is_same)
-        && spec_marks(old) == spec_marks(new)
+        && kind_marks(old) == kind_marks(new)
 }
 
 /// Returns every mark of an object.
@@ -233,12 +234,15 @@ fn marks_of(info: &KindInfo, object: Option<&dyn Object>) -> BTreeSet<u64> {
         let value = object.selectable_field(path).filter(|value| !value.is_empty());
         marks.extend(value.map(|value| field_mark(path, &value)));
     }
-    marks.extend(spec_marks(object));
+    marks.extend(kind_marks(object));
     marks
 }
 
-/// Returns the marks that only Jobs and Services have.
-fn spec_marks(object: &dyn Object) -> Vec<u64> {
+/// Returns the marks that only Jobs, Services and the excerpts of custom objects have.
+fn kind_marks(object: &dyn Object) -> Vec<u64> {
+    if let Some(custom) = object.as_any().downcast_ref::<CustomObject>() {
+        return custom.label_hashes().to_vec();
+    }
     let job = object.as_any().downcast_ref::<Job>();
     if job.and_then(|job| job.spec.as_ref()?.manual_selector) == Some(true) {
         return vec![mark(MANUAL_SELECTOR, "", "")];
@@ -289,7 +293,7 @@ fn fields_of(info: &KindInfo) -> &'static [&'static str] {
     of_kind.map_or(&[][..], |(_, fields)| *fields)
 }
 
-fn label_mark(key: &str, value: &str) -> u64 {
+pub(super) fn label_mark(key: &str, value: &str) -> u64 {
     mark("label", key, value)
 }
 

@@ -34,7 +34,9 @@ pub struct CustomObject {
     metadata: ObjectMeta,
     body: Body,
     /// Numbers of replicas, if the body was dropped.
-    excerpt: Option<Scale>,
+    excerpt: Option<Box<Scale>>,
+    /// Hashes of the labels, if the labels were dropped.
+    label_hashes: Box<[u64]>,
     /// Version in which the object is stored, if its definition does not have the version any more. The body is then as it was.
     lost_version: Option<String>,
 }
@@ -79,6 +81,7 @@ impl CustomObject {
             metadata: stored.metadata.unwrap_or_default(),
             body,
             excerpt: None,
+            label_hashes: Box::default(),
             lost_version: reader.is_none().then_some(stored.version),
         }))
     }
@@ -123,14 +126,26 @@ impl CustomObject {
             metadata,
             body: Body::of_fields(fields),
             excerpt: None,
+            label_hashes: Box::default(),
             lost_version: None,
         }))
     }
 
-    /// Drops everything except the metadata and the numbers of replicas.
-    pub fn take_excerpt(&mut self) {
-        self.excerpt = self.scale();
+    /// Drops the body except for the numbers of replicas, drops the annotations, and replaces each label with its `hash`.
+    ///
+    /// A map costs 640 bytes even for one label, and the annotation of `kubectl apply` is a copy of the whole object.
+    pub(crate) fn take_excerpt(&mut self, hash: impl Fn(&str, &str) -> u64) {
+        self.excerpt = self.scale().map(Box::new);
         self.body = Body::of_fields(Map::new());
+        self.metadata.annotations.clear();
+        let labels = std::mem::take(&mut self.metadata.labels);
+        let hashes = labels.iter().map(|(key, value)| hash(key, value));
+        self.label_hashes = self.label_hashes.iter().copied().chain(hashes).collect();
+    }
+
+    /// Returns the hashes of the labels that [`take_excerpt`](Self::take_excerpt) has dropped.
+    pub(crate) fn label_hashes(&self) -> &[u64] {
+        &self.label_hashes
     }
 
     /// Returns the whole object as JSON.
@@ -274,8 +289,8 @@ impl Object for CustomObject {
     }
 
     fn scale(&self) -> Option<Scale> {
-        if self.excerpt.is_some() {
-            return self.excerpt.clone();
+        if let Some(scale) = &self.excerpt {
+            return Some(Scale::clone(scale));
         }
         self.kind.replicas_path()?;
         let values = self.kind.compiled().scale.as_ref()?.read(&self.shown()).ok()?;

@@ -1,6 +1,7 @@
 //! Tests of custom kinds and their objects.
 
 use serde_json::{Value, json};
+use trireme_proto::selector::FieldSelector;
 
 use super::*;
 use crate::{
@@ -9,6 +10,7 @@ use crate::{
     kinds::custom_resource_definition::{accepted_names, spec_of},
     object::Object,
     testing::{at, custom_definition},
+    world::{Mutation, World, take_excerpt},
 };
 
 fn kind(changes: &Value) -> &'static CustomKind {
@@ -47,6 +49,25 @@ fn an_object_goes_through_the_store() {
     assert!(again.is_equal(&*object));
     let empty = decoded(kind, &widget(json!({})));
     assert_eq!(shown(&*empty), widget(json!({})));
+}
+
+#[test]
+fn the_world_finds_an_object_by_labels_that_it_does_not_keep() {
+    let (kind, mut world) = (kind(&json!({})), World::new());
+    for (revision, (color, other)) in (1..).zip([("red", "blue"), ("blue", "red")]) {
+        let metadata = json!({"namespace": "shop", "labels": {"color": color}, "annotations": {"note": "long"}});
+        let mut object = decoded(kind, &widget(json!({"metadata": metadata})));
+        take_excerpt(&mut *object);
+        assert!(object.metadata().labels.is_empty() && object.metadata().annotations.is_empty());
+        let info = object.info();
+        world.apply(Mutation::Put(object.into()), revision);
+        let count = |color: &str| {
+            let labels = format!("color={color}").parse().expect("a selector");
+            let found = world.candidates(info, "shop", &labels, &FieldSelector::default(), 1);
+            found.expect("at most one").len()
+        };
+        assert_eq!((count(color), count(other)), (1, 0));
+    }
 }
 
 #[test]
