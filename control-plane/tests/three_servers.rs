@@ -1,8 +1,10 @@
 //! Three servers in one process over loopback: founding, joining, writing through any of them, the leader's loops.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, SocketAddr},
     path::Path,
+    sync::Mutex,
     time::Duration,
 };
 
@@ -31,9 +33,16 @@ struct Running {
     server: JoinHandle<Result<(), ServerError>>,
 }
 
+/// Returns each port only once. The kernel can offer a port again until its server listens there.
 fn free_port() -> u16 {
-    let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    listener.local_addr().expect("an address").port()
+    static USED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    loop {
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+        let port = listener.local_addr().expect("an address").port();
+        if USED.lock().expect("no panic with the lock").insert(port) {
+            return port;
+        }
+    }
 }
 
 fn start(directory: &Path, name: &str, start: Start) -> Running {
@@ -121,7 +130,7 @@ async fn server_token(client: &Client) -> Token {
 }
 
 fn deployment(replicas: i32) -> Deployment {
-    let labels = std::collections::BTreeMap::from([("app".to_owned(), "web".to_owned())]);
+    let labels = BTreeMap::from([("app".to_owned(), "web".to_owned())]);
     let container = Container {
         name: "main".to_owned(),
         image: "trireme.local/hello:1".to_owned(),

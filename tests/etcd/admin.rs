@@ -8,11 +8,11 @@ use nix::unistd::Pid;
 use tonic::{Code, Request};
 use trireme_proto::etcd::server::alarm_request::AlarmAction;
 use trireme_proto::etcd::server::{
-    AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, HashKvRequest, HashRequest, MemberAddRequest,
+    AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, HashKvRequest, HashRequest, Member, MemberAddRequest,
     MemberListRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest, PutRequest,
     RequestOp, SnapshotRequest, StatusRequest, StatusResponse, TxnRequest, WatchCreateRequest, request_op,
 };
-use trireme_tests::harness::poll_until;
+use trireme_tests::harness::{poll_until, wait_until};
 
 use crate::etcd::lease::{attach, grant, keep_alive, time_to_live};
 use crate::etcd::target::{PATIENCE, Target, Trireme, bytes, end, ensure_refused, one, revision};
@@ -174,7 +174,7 @@ async fn alarms(target: &Target) -> Result<()> {
 }
 
 async fn members(target: &Target) -> Result<()> {
-    let list = async || -> Result<_> {
+    let list = async || -> Result<Vec<Member>> {
         let request = MemberListRequest { linearizable: true };
         Ok(target.cluster().member_list(request).await?.into_inner().members)
     };
@@ -215,6 +215,11 @@ async fn members(target: &Target) -> Result<()> {
         added.members
     );
     ensure!(before.iter().all(|member| member.id != new.id), "an id of its own");
+    // A follower learns of a change of the members after it has responded.
+    wait_until("the server to know the new member", PATIENCE, || async {
+        Ok(list().await?.len() == 4)
+    })
+    .await?;
     let not_ready = "etcdserver: can only promote a learner member which is in sync with leader";
     let promoted = target
         .cluster()
@@ -244,6 +249,10 @@ async fn members(target: &Target) -> Result<()> {
         .await?
         .into_inner();
     ensure!(removed.members.len() == 3, "{:?}", removed.members);
+    wait_until("the server to drop the member", PATIENCE, || async {
+        Ok(list().await?.len() == 3)
+    })
+    .await?;
     let gone = target.cluster().member_remove(MemberRemoveRequest { id: new.id }).await;
     ensure_refused(gone, Code::NotFound, "etcdserver: member not found")
 }

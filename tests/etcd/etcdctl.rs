@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
-use trireme_tests::harness::{free_ports, poll_until};
+use trireme_tests::harness::{free_ports, poll_until, wait_until};
 
 use crate::etcd::target::{PATIENCE, Trireme, program, server};
 
@@ -257,18 +257,36 @@ async fn members(ctl: &Ctl) -> Result<()> {
         .await?;
     ensure!(added.contains("added to cluster"), "{added}");
     let id = added.split_whitespace().nth(1).context("an id")?.to_owned();
+    all_list(ctl, "127.0.0.1:9").await?;
     let refused = ctl.refused(&["member", "promote", &id]).await?;
     ensure!(refused.contains("in sync with leader"), "{refused}");
     ctl.ok(&["member", "update", &id, "--peer-urls", "http://127.0.0.1:10"])
         .await?;
-    let table = ctl.ok(&["member", "list", "-w", "table"]).await?;
-    ensure!(table.contains("127.0.0.1:10"), "{table}");
+    all_list(ctl, "127.0.0.1:10").await?;
     let removed = ctl.ok(&["member", "remove", &id]).await?;
     ensure!(removed.contains("removed from cluster"), "{removed}");
     Ok(())
 }
 
+/// Waits until each server lists a member with this address. `etcdctl` picks any server, and a follower can be behind.
+async fn all_list(ctl: &Ctl, address: &str) -> Result<()> {
+    for endpoint in ctl.endpoints.split(',') {
+        let one = Ctl::plain(endpoint.to_owned());
+        wait_until("a server to list the member", PATIENCE, || async {
+            let table = one.ok(&["member", "list", "-w", "table"]).await?;
+            ensure!(table.contains(address), "{table}");
+            Ok(true)
+        })
+        .await?;
+    }
+    Ok(())
+}
+
 async fn endpoints(ctl: &Ctl) -> Result<()> {
+    // Controllers and expiring leases write too, so hashes are equal only at a fixed revision.
+    let put = ctl.json(&["put", "ctl/hash", "1"]).await?;
+    let revision = put["header"]["revision"].as_i64().context("a revision")?.to_string();
+    // The health check is a linearizable read. After it, each server has that revision.
     let health = ctl.json(&["endpoint", "health"]).await?;
     let health = health.as_array().context("endpoints")?;
     ensure!(
@@ -281,7 +299,7 @@ async fn endpoints(ctl: &Ctl) -> Result<()> {
         Ok((all == 3).then_some(()))
     })
     .await?;
-    let hashes = ctl.json(&["endpoint", "hashkv"]).await?;
+    let hashes = ctl.json(&["endpoint", "hashkv", "--rev", &revision]).await?;
     let hashes: Vec<&Value> = hashes.as_array().context("endpoints")?.iter().collect();
     let hash = |endpoint: &Value| endpoint["HashKV"]["hash"].clone();
     ensure!(

@@ -106,10 +106,15 @@ async fn lives_and_ends(target: &Target) -> Result<()> {
 }
 
 async fn expires(target: &Target) -> Result<()> {
-    let id = grant(target, 0, 1).await?;
     let kept = grant(target, 0, 600).await?;
-    attach(target, "lease-end/a", id).await?;
     attach(target, "lease-end/kept", kept).await?;
+    // On a slow disk, the lease can expire before its key is written.
+    let id = poll_until("a short lease with a key", PATIENCE, || async {
+        let id = grant(target, 0, 1).await?;
+        attach(target, "lease-end/a", id).await?;
+        Ok(Some(id))
+    })
+    .await?;
     poll_until("a lease to expire", PATIENCE, || async {
         Ok(target.get("lease-end/a").await?.is_none().then_some(()))
     })

@@ -32,6 +32,7 @@ async fn all(target: &Target) -> Result<()> {
 async fn does_what_etcd_does() -> Result<()> {
     let trireme = Trireme::start().await?;
     let target = Target::new(Peer::Trireme, trireme.endpoints()?)?;
+    trireme.all_are_endpoints().await?;
     target.quiet().await?;
     all(&target).await?;
     metrics::check(&trireme).await.context("metrics")?;

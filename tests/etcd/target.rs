@@ -240,8 +240,25 @@ impl Trireme {
 
     /// Returns the output of `trireme cluster status`.
     pub(crate) async fn status(&self) -> Result<serde_json::Value> {
+        self.json(&["cluster", "status"]).await
+    }
+
+    /// Waits until the endpoints of `kubernetes` list all servers. The leader can write them seconds after the start.
+    pub(crate) async fn all_are_endpoints(&self) -> Result<()> {
+        wait_until("all servers to be endpoints", PATIENCE, || async {
+            let endpoints = self.json(&["get", "endpoints", "kubernetes", "-n", "default"]).await?;
+            // Each server has its own port, and each port its own subset.
+            let subsets = endpoints["subsets"].as_array().map_or(0, Vec::len);
+            Ok(subsets == SERVERS)
+        })
+        .await
+    }
+
+    /// Runs a command as the administrator, and parses its output.
+    async fn json(&self, arguments: &[&str]) -> Result<serde_json::Value> {
         let output = Command::new(&self.program)
-            .args(["cluster", "status", "-o", "json"])
+            .args(arguments)
+            .args(["-o", "json"])
             .env("KUBECONFIG", self.data_dir().join("admin.kubeconfig"))
             .stdin(Stdio::null())
             .kill_on_drop(true)

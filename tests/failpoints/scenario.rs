@@ -123,9 +123,9 @@ async fn election(stage: &mut Stage, point: Failpoint) -> Result<()> {
 
 /// Kills a follower, and waits until it needs a snapshot. Returns the follower.
 async fn fall_behind(stage: &mut Stage) -> Result<usize> {
-    let (leader, [follower, _]) = stage.roles().await?;
+    let (_, [follower, _]) = stage.roles().await?;
     stage.cluster.kill(follower)?;
-    stage.sends_snapshot(leader, None).await?;
+    stage.any_leader_sends_snapshot().await?;
     Ok(follower)
 }
 
@@ -134,7 +134,7 @@ async fn snapshot_sent(stage: &mut Stage, point: Failpoint) -> Result<()> {
     // The snapshot is pinned when the log is cut, even while the follower is down.
     stage.arm(leader, point, 1)?;
     stage.cluster.kill(follower)?;
-    stage.sends_snapshot(leader, Some(point)).await?;
+    stage.sends_snapshot(leader, point).await?;
     stage.cluster.restart(follower)?;
     stage.must_crash(leader, point).await?;
     stage.cluster.restart(leader)

@@ -113,12 +113,21 @@ impl Stage {
         .await
     }
 
+    /// Waits until the current leader prepares a snapshot for a stopped server. The leader can change meanwhile.
+    pub(crate) async fn any_leader_sends_snapshot(&self) -> Result<()> {
+        wait_until("a snapshot to be sent", PATIENCE, || async {
+            let leader = self.cluster.leader().await?;
+            self.cluster.sends_snapshot(leader).await
+        })
+        .await
+    }
+
     /// Waits until the leader prepares a snapshot for a stopped server, or crashes at a failpoint. This happens only
     /// when its log is due to be cut, which has to wait while the receiver of an earlier snapshot catches up.
-    pub(crate) async fn sends_snapshot(&self, leader: usize, point: Option<Failpoint>) -> Result<()> {
-        let words = point.map(Failpoint::last_words);
+    pub(crate) async fn sends_snapshot(&self, leader: usize, point: Failpoint) -> Result<()> {
+        let words = point.last_words();
         wait_until("a snapshot to be sent", PATIENCE, || async {
-            let crashed = words.is_some() && self.cluster.log(leader).lines().last() == words.as_deref();
+            let crashed = self.cluster.log(leader).lines().last() == Some(words.as_str());
             Ok(crashed || self.cluster.sends_snapshot(leader).await?)
         })
         .await
@@ -141,14 +150,18 @@ impl Stage {
 
     /// Writes a value of about `bytes` bytes through a server, under a new key.
     pub(crate) async fn put_large(&self, member: usize, bytes: usize) -> Result<()> {
-        let mut kv = KvClient::new(self.cluster.connect(member).await?);
         let put = PutRequest {
             key: "large".into(),
             value: vec![b'v'; bytes].into(),
             ..PutRequest::default()
         };
-        kv.put(put).await?;
-        Ok(())
+        // The write fails if the leader changes meanwhile. Writing it twice does no harm.
+        wait_until("a large value to be written", PATIENCE, || async {
+            let mut kv = KvClient::new(self.cluster.connect(member).await?);
+            kv.put(put.clone()).await?;
+            Ok(true)
+        })
+        .await
     }
 
     /// Waits until all servers follow one leader and have caught up, membership is correct, and requests succeed.

@@ -1,6 +1,7 @@
 //! Tests that extensions of the API which do not answer stop nothing else.
 
 use anyhow::{Result, ensure};
+use trireme_tests::harness::{PATIENCE, wait_until};
 
 use crate::compat::kubectl::Kubectl;
 
@@ -73,20 +74,24 @@ pub(super) async fn dead_extensions(kubectl: &Kubectl) -> Result<()> {
     kubectl
         .ok("wait --for=condition=Available=False --timeout=60s apiservice/v1.fish.example.com")
         .await?;
-    // A controller registers the versions of custom kinds.
-    let listed = kubectl.shows_soon("get apiservices", "v2.example.com").await?;
-    for (name, rest) in [
-        ("v1.fish.example.com", ["shop/fish", "False (ServiceNotFound)"]),
-        ("v1.apps", ["Local", "True"]),
-        ("v2.example.com", ["Local", "True"]),
-    ] {
-        let mut rows = listed.lines();
-        let row = rows.find(|row| row.split(' ').next() == Some(name));
-        ensure!(
-            row.is_some_and(|row| rest.iter().all(|cell| row.contains(cell))),
-            "{listed}"
-        );
-    }
+    // A controller registers the local versions, and makes each available with a second write.
+    wait_until("the rows of the API services", PATIENCE, || async {
+        let listed = kubectl.ok("get apiservices").await?;
+        for (name, rest) in [
+            ("v1.fish.example.com", ["shop/fish", "False (ServiceNotFound)"]),
+            ("v1.apps", ["Local", "True"]),
+            ("v2.example.com", ["Local", "True"]),
+        ] {
+            let mut rows = listed.lines();
+            let row = rows.find(|row| row.split(' ').next() == Some(name));
+            ensure!(
+                row.is_some_and(|row| rest.iter().all(|cell| row.contains(cell))),
+                "{listed}"
+            );
+        }
+        Ok(true)
+    })
+    .await?;
 
     kubectl.ok("delete namespace shop --timeout=60s").await?;
     kubectl.ok("delete apiservice v1.fish.example.com").await?;
