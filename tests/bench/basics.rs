@@ -65,7 +65,7 @@ pub async fn run(options: &BasicsOptions) -> Result<Vec<Figure>> {
         trireme: options.trireme.clone(),
         ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(cluster_options).await?;
+    let cluster = Cluster::launch(cluster_options).await?;
     figures.push(Figure::at_most(
         "`trireme up` until three servers have a quorum and two nodes are ready",
         started.elapsed(),

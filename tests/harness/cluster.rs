@@ -124,7 +124,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts a cluster and waits only for `trireme up`. Namespaces and other initial objects can still be missing.
+    /// Starts a cluster and waits only for `trireme up`. Initial objects can still be missing.
     pub async fn launch(mut options: ClusterOptions) -> Result<Self> {
         ensure!(
             options.trireme.is_file(),

@@ -92,6 +92,7 @@ impl Up {
         let client = self.client()?;
         self.start_rest(&client, new.collect()).await?;
         self.wait_for_members(&client).await?;
+        self.wait_for_namespaces(&client).await?;
         self.wait_for_nodes(&client).await
     }
 

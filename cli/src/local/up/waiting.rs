@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use tokio::time::Instant;
-use trireme_client::{Client, ClientError};
-use trireme_proto::v1::Member;
+use trireme_client::{Api, Client, ClientError};
+use trireme_proto::{api::core::v1::Namespace, v1::Member};
 
 use super::{Up, is_ready};
 use crate::exit::{Exit, Failure};
@@ -79,6 +79,21 @@ impl Up {
             }
             self.pause("the servers to form a quorum").await?;
         }
+    }
+
+    /// Waits for the namespaces that cannot be deleted. A new server creates them a moment after its election.
+    pub(super) async fn wait_for_namespaces(&mut self, client: &Client) -> Result<()> {
+        let namespaces = Api::<Namespace>::all(client);
+        for name in ["default", "kube-public", "kube-system"] {
+            loop {
+                match namespaces.get_opt(name).await {
+                    Ok(Some(_)) => break,
+                    Err(error) if !passes(&error) => return Err(error.into()),
+                    Ok(None) | Err(_) => self.pause(&format!("the namespace {name}")).await?,
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns true if the current agent process has taken over its node's pods.
