@@ -59,7 +59,7 @@ export function start(words: string[], more: Record<string, string> = {}) {
     }
     throw new Error(`trireme ${words.join(' ')} ended before it printed ${pattern}`);
   }
-  return { line, stop: () => child.kill() };
+  return { line, stop: () => child.kill(), ended: new Promise((done) => child.on('exit', done)) };
 }
 
 /** Starts all servers and the agent that do not run. The agent runs pods as plain processes. */
