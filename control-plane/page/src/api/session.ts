@@ -85,8 +85,9 @@ export async function loadSession(): Promise<Session> {
   if (pending === null || !answer.has('state')) return call('GET', SESSION_PATH);
   sessionStorage.removeItem(LOGIN_ITEM);
   const { issuer, state, verifier, fragment } = JSON.parse(pending) as PendingLogin;
-  location.hash = fragment;
-  history.replaceState(null, '', `/ui/${fragment}`);
+  // Neither step adds an entry to the browser's history, where the code would stay.
+  history.replaceState(null, '', '/ui/');
+  if (fragment !== '') location.replace(fragment);
   if (answer.get('state') !== state || (answer.get('iss') ?? issuer) !== issuer) {
     throw new Error('the answer belongs to another sign-in; sign in again');
   }
