@@ -75,7 +75,7 @@ edition = "2021"
 rocksdb = { version = "=$ROCKSDB_CRATE_VERSION", default-features = false, features = ["lz4", "bindgen-runtime"] }
 TOML
 echo 'fn main() {}' >"$work/crate/src/main.rs"
-unset ROCKSDB_LIB_DIR ROCKSDB_STATIC ROCKSDB_INCLUDE_DIR CARGO_TARGET_DIR
+unset ROCKSDB_LIB_DIR ROCKSDB_STATIC ROCKSDB_INCLUDE_DIR CARGO_TARGET_DIR CARGO_BUILD_BUILD_DIR
 (cd "$work/crate" && cargo fetch --quiet)
 
 # A copy of the crate that lists groups instead of files. Its build script chooses the flags, as always.
