@@ -308,8 +308,6 @@ test_all() {
     export TRIREME_REQUIRE_CONTAINERD=${TRIREME_REQUIRE_CONTAINERD:-$([ "$(id -u)" -eq 0 ] && echo 1 || echo 0)}
     # Clients of the Kubernetes API that the tests fetch by themselves, and tell as not tested where they cannot be had.
     export TRIREME_REQUIRE_CLIENTS=${TRIREME_REQUIRE_CLIENTS:-$([ "${CI:-}" = true ] && [ "$(id -u)" -eq 0 ] && echo 1 || echo 0)}
-    # Checkouts can share this directory. Cargo compares only the times of files, and could take another checkout's crates for ours.
-    [ -z "${CARGO_BUILD_BUILD_DIR:-}" ] || cargo clean --locked --workspace --quiet
     step "web page: build, types, format, unit tests, size" deploy/build/page.sh check
     lints
     step "documentation" env RUSTDOCFLAGS="-D warnings" cargo doc "${TEST_BUILD[@]}" --no-deps --quiet
