@@ -143,9 +143,10 @@ pub(crate) async fn save(session: &Session, path: &Path) -> Result<(BackupInfo, 
     let call = |link: Link| async move { ClusterClient::new(link.channel).backup(BackupRequest {}).await };
     let mut chunks = session.client.read(call).await?;
     let cannot_write = || format!("cannot write {}", path.display());
+    // Another user may have put a link or a file of their own there. If it cannot be removed, `create_new` fails.
+    let _ = fs::remove_file(path);
     let mut out = OpenOptions::new()
-        .create(true)
-        .truncate(true)
+        .create_new(true)
         .write(true)
         .mode(0o600)
         .open(path)

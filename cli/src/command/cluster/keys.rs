@@ -14,6 +14,7 @@ use trireme_proto::v1::{
     ListEncryptionKeysResponse, RotateEncryptionKeyRequest,
 };
 
+use crate::exit::{Exit, Failure};
 use crate::limits;
 use crate::output::table::Table;
 use crate::output::{Format, OutputArgs, print, say, show, warn};
@@ -31,7 +32,7 @@ const KEY_FILE_MODE: u32 = 0o600;
 Backups contain Secrets and the certificate authority only in encrypted form. `trireme cluster restore` needs this key to open
 them. Keep it apart from the backups. It stays the same, so fetch it once.")]
 pub(super) struct RecoveryKeyArgs {
-    /// File to write; an existing one is replaced (default: standard output)
+    /// File to write; one with other content is not replaced (default: standard output)
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
@@ -120,6 +121,11 @@ pub(super) async fn recovery_key(args: RecoveryKeyArgs, session: &Session) -> Re
     let Some(path) = args.output else {
         return print(&text);
     };
+    if path.is_file() && std::fs::read_to_string(&path).map_or(true, |old| !old.is_empty() && old != text) {
+        return Err(Failure::new(Exit::Local, format!("{} exists already", path.display()))
+            .help("it may be the only key of another cluster's backups; choose another name, or remove the file")
+            .into());
+    }
     replace_file(&path, text.as_bytes(), KEY_FILE_MODE).with_context(|| format!("cannot write {}", path.display()))?;
     say(format!(
         "{} written; keep it apart from the backups, because it opens them",
