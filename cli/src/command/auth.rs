@@ -11,6 +11,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use trireme_client::join::create_user;
 use trireme_client::{Kubeconfig, Link};
+use trireme_logic::human::shell_word;
 use trireme_logic::rbac::{Access, RbacIndex};
 use trireme_proto::api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
 use trireme_proto::v1::cluster_client::ClusterClient;
@@ -175,7 +176,7 @@ async fn login(file: PathBuf, replace: bool, connect: &ConnectArgs) -> Result<()
         return Err(local(format!("{} exists", place.display()))
             .help(format!(
                 "pass --replace to replace it, or use the new file with KUBECONFIG={}",
-                file.display()
+                shell_word(file.display())
             ))
             .into());
     }

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use trireme_logic::human::shell_word;
+
 use crate::config_file::Daemon;
 
 /// Everything that another machine needs to join.
@@ -36,7 +38,7 @@ To use the cluster from this machine, with this program or with kubectl:
   export KUBECONFIG={}
   trireme get nodes
 ",
-        kubeconfig.display()
+        shell_word(kubeconfig.display())
     )
 }
 

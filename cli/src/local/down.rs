@@ -1,6 +1,7 @@
 //! Stops a local cluster: first the agents, then their pods, then the servers.
 
 use anyhow::{Context, Result};
+use trireme_logic::human::shell_word;
 use trireme_node_agent::AgentConfig;
 
 use crate::command::agent::choose;
@@ -47,7 +48,7 @@ fn pods_left(layout: &Layout, nodes: &[&str], wipe: bool) -> Failure {
     let kept = if wipe { ", so their data is kept" } else { "" };
     let message = format!("pods of {} may still run{kept}", nodes.join(", "));
     let wipe = if wipe { " --wipe" } else { "" };
-    let root = layout.root().display();
+    let root = shell_word(layout.root().display());
     Failure::new(Exit::Local, message).help(format!(
         "the warnings above name the cause; then run `trireme down{wipe} --data-dir {root}` again"
     ))

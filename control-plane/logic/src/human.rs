@@ -1,4 +1,4 @@
-//! Formats durations and lists for tables, as `kubectl` users know them.
+//! Formats durations and lists for tables, as `kubectl` users know them. Also quotes words for commands in hints.
 //!
 //! Programs do not parse this text.
 
@@ -58,6 +58,16 @@ fn pair(large: i64, large_unit: &str, small: i64, small_unit: &str) -> String {
     }
 }
 
+/// Quotes a word for a command that the user copies into a shell. A harmless word stays as it is.
+pub fn shell_word(word: impl std::fmt::Display) -> String {
+    let word = word.to_string();
+    let is_plain = |letter: char| letter.is_alphanumeric() || "%+,-./:@_".contains(letter);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word;
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -96,5 +106,18 @@ mod tests {
     fn empty_lists_have_a_word() {
         assert_eq!(joined_or(["a", "b"], "<none>"), "a,b");
         assert_eq!(joined_or(Vec::<String>::new(), "<none>"), "<none>");
+    }
+
+    #[test]
+    fn a_word_is_quoted_if_a_shell_would_change_it() {
+        for (word, expected) in [
+            ("s3://backups/shop-1.a", "s3://backups/shop-1.a"),
+            ("/my data", "'/my data'"),
+            ("$HOME;a", "'$HOME;a'"),
+            ("ann's", r"'ann'\''s'"),
+            ("", "''"),
+        ] {
+            assert_eq!(shell_word(word), expected);
+        }
     }
 }

@@ -7,10 +7,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use trireme_proto::{files, v1::BackupSchedule};
+use trireme_proto::{
+    files,
+    v1::{BackupPlace, BackupSchedule},
+};
 
 use super::{BackupProblem, file::KeptFile, plan};
-use crate::limits::{BACKUP_DISK_SHARE, BACKUP_EVICTION_FREE_BYTES};
+use crate::{
+    encryption::SealedFile,
+    limits::{BACKUP_DISK_SHARE, BACKUP_EVICTION_FREE_BYTES},
+};
 
 /// A backup that is being written.
 pub(super) const BACKUP_PART: &str = "backup.part";
@@ -109,6 +115,28 @@ pub(super) fn list(directory: &Path) -> Result<Vec<KeptFile>, BackupProblem> {
     Ok(found)
 }
 
+/// Describes the files of one cluster. An incomplete backup is neither verified nor the start of a restorable time. Blocking.
+pub(super) fn describe(directory: &Path, files: &[KeptFile]) -> BackupPlace {
+    let is_usable = |file: &KeptFile| !file.is_backup() || !is_incomplete(&directory.join(file.name()));
+    let (usable, incomplete): (Vec<KeptFile>, Vec<KeptFile>) = files.iter().cloned().partition(is_usable);
+    let mut place = plan::describe(directory.display().to_string(), &usable);
+    place.backups = plan::listed(files);
+    for backup in &mut place.backups {
+        backup.verified &= incomplete.iter().all(|file| file.name() != backup.name);
+    }
+    place
+}
+
+/// Returns true unless a file is sealed and has its full length. A file that cannot be opened counts as complete.
+fn is_incomplete(path: &Path) -> bool {
+    let checked = match File::open(path).and_then(SealedFile::open) {
+        Ok(Some(sealed)) => sealed.check_length(),
+        Ok(None) => return true,
+        Err(error) => Err(error),
+    };
+    checked.is_err_and(|error| error.kind() == io::ErrorKind::InvalidData)
+}
+
 /// Gives a complete and synced file its name.
 pub(super) fn publish(part: &Path, file: &KeptFile) -> Result<(), BackupProblem> {
     let path = part.with_file_name(file.name());
@@ -161,7 +189,10 @@ pub(super) fn prune(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backups::{ProblemKind, schedule::default_schedule};
+    use crate::{
+        backups::{ProblemKind, schedule::default_schedule},
+        encryption::{ClusterKey, SealedWriter},
+    };
 
     #[test]
     fn a_file_leaves_room_for_the_store() {
@@ -208,5 +239,21 @@ mod tests {
         prune(directory.path(), "ours", &schedule).unwrap();
         let left = names.map(|name| directory.path().join(name).exists());
         assert_eq!(left, [false, true, true, true]);
+    }
+
+    #[test]
+    fn a_truncated_backup_is_not_verified() {
+        let directory = tempfile::tempdir().unwrap();
+        let key = ClusterKey::parse(&"1".repeat(64)).unwrap();
+        let writer = SealedWriter::new(Vec::<u8>::new(), &key, None, [7; 32]).unwrap();
+        let whole = writer.finish().unwrap();
+        fs::write(directory.path().join("c-20261226T060100.000Z-s2-2-5.log"), &whole).unwrap();
+        for (length, expected) in [(whole.len(), true), (whole.len() - 1, false), (0, false)] {
+            let path = directory.path().join("c-20261226T060000.000Z-s2-1.backup");
+            fs::write(path, &whole[..length]).unwrap();
+            let place = describe(directory.path(), &list(directory.path()).unwrap());
+            assert_eq!(place.backups[0].verified, expected, "{length}");
+            assert_eq!(place.restorable_until_ms > 0, expected, "{length}");
+        }
     }
 }

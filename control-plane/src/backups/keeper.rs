@@ -222,7 +222,7 @@ impl BackupKeeper {
             let problem = pruned.as_ref().err().cloned();
             let mut files = pruned.or_else(|_| directory::list(&path))?;
             files.retain(|file| file.cluster == cluster);
-            let place = plan::describe(path.display().to_string(), &files);
+            let place = directory::describe(&path, &files);
             Ok((plan::has_gap(&files), place, files, problem))
         });
         let problem = match listed.await {

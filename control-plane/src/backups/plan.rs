@@ -19,6 +19,8 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 const WEEK_OFFSET_MS: i64 = 3 * DAY_MS;
 /// Log periods without a new segment in the bucket after which another server sends its own.
 const TAKEOVER_LOG_PERIODS: i64 = 3;
+/// Maximum number of backups in a report: those that the retention counts, an unverified one, and two for the log.
+const LISTED_BACKUPS_MAX: usize = BACKUPS_KEPT_MAX + 3;
 
 /// Returns true for a time that is not in the future. Backups from a wrong clock must not prevent new ones.
 pub(super) fn is_past(time_ms: i64, now_ms: i64) -> bool {
@@ -108,16 +110,24 @@ pub(super) fn expired<'f>(files: &'f [KeptFile], schedule: &BackupSchedule) -> V
         let first_of_each = newest_first().filter(|file| seen.insert((file.time_ms + offset_ms) / length_ms));
         kept.extend(first_of_each.take(count as usize).copied());
     }
-    let kept = sorted(kept.into_iter());
     let newest = files.iter().max_by_key(|file| file.order());
     let log_begin_ms = newest.map_or(0, |file| file.time_ms.saturating_sub(millis(schedule.keep_log_seconds)));
-    let base = kept.iter().rev().find(|file| file.time_ms <= log_begin_ms);
-    let base = base.or(kept.first()).map(|file| file.order());
+    let mut bases = all.clone();
+    bases.retain(|file| file.content == Content::Verified || kept.contains(file));
+    let at = bases.iter().rposition(|file| file.time_ms <= log_begin_ms).unwrap_or(0);
+    let base = bases.get(at).copied();
+    // The log is useless without the backup before it, so that one stays. A later one stays to take its place, or the log
+    // would grow without end.
+    if let Some(base) = base.filter(|base| segments(files).iter().any(|file| file.order() > base.order())) {
+        let next_ms = base.time_ms.saturating_add(millis(schedule.keep_log_seconds));
+        kept.push(base);
+        kept.extend(bases[at..].iter().copied().find(|file| file.time_ms >= next_ms));
+    }
     let is_expired = |file: &&KeptFile| {
         if file.is_backup() {
             !kept.contains(file)
         } else {
-            base.is_some_and(|base| file.order() <= base)
+            base.is_some_and(|base| file.order() <= base.order())
         }
     };
     files.iter().filter(is_expired).collect()
@@ -183,15 +193,20 @@ pub(super) fn describe(location: String, files: &[KeptFile]) -> BackupPlace {
     });
     let latest = windows.max_by_key(|(from_ms, until_ms)| (*until_ms, -*from_ms));
     let (restorable_from_ms, restorable_until_ms) = latest.unwrap_or_default();
-    // A bucket that refuses deletions has any number of backups, but a report must stay small.
-    let listed = &all[all.len().saturating_sub(BACKUPS_KEPT_MAX + 1)..];
     BackupPlace {
         location,
-        backups: listed.iter().copied().map(to_wire).collect(),
+        backups: listed(files),
         restorable_from_ms,
         restorable_until_ms,
         log_bytes: segments(files).iter().map(|file| file.bytes).sum(),
     }
+}
+
+/// Returns the newest backups, oldest first. A bucket that refuses deletions has any number, but a report must stay small.
+pub(super) fn listed(files: &[KeptFile]) -> Vec<KeptBackup> {
+    let all = backups(files);
+    let left_out = all.len().saturating_sub(LISTED_BACKUPS_MAX);
+    all.into_iter().skip(left_out).map(to_wire).collect()
 }
 
 pub(super) fn to_wire(file: &KeptFile) -> KeptBackup {

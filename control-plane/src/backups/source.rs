@@ -7,6 +7,7 @@ use std::{
 
 use jiff::Timestamp;
 use tokio_util::sync::CancellationToken;
+use trireme_logic::human::shell_word;
 use trireme_proto::v1::BackupPlace;
 use trireme_store::AsideState;
 
@@ -61,6 +62,8 @@ pub(crate) struct Fetched<'f> {
     place: BackupSource,
     scratch: &'f Path,
     pub(crate) path: PathBuf,
+    /// The backup as its name describes it, if it was chosen by that name.
+    base: Option<KeptFile>,
     segments: Vec<KeptFile>,
     point: RestoredPoint,
 }
@@ -69,7 +72,10 @@ impl BackupSource {
     /// Describes the backups of each cluster, by the beginning of its id.
     pub async fn list(&self) -> Result<BTreeMap<String, BackupPlace>, BackupProblem> {
         let (place, _) = self.split_name();
-        let describe = |(cluster, files): (String, Vec<KeptFile>)| (cluster, plan::describe(place.location(), &files));
+        let describe = |(cluster, files): (String, Vec<KeptFile>)| match &place {
+            Self::Path(path) => (cluster, directory::describe(path, &files)),
+            Self::Bucket(_) => (cluster, plan::describe(place.location(), &files)),
+        };
         Ok(place.files().await?.into_iter().map(describe).collect())
     }
 
@@ -139,7 +145,8 @@ fn of_cluster(
     if clusters.len() > 1 {
         let ids: Vec<String> = clusters.into_keys().collect();
         let cause = format!("{location} has backups of several clusters: {}", ids.join(", "));
-        let remedy = format!("choose one with --from-cluster; `trireme cluster backup list {location}` shows them");
+        let place = shell_word(location);
+        let remedy = format!("choose one with --from-cluster; `trireme cluster backup list {place}` shows them");
         return Err(BackupProblem::new(ProblemKind::Invalid, cause, remedy));
     }
     Ok(clusters.into_values().next().unwrap_or_default())
@@ -152,7 +159,8 @@ fn choose(
     at: Option<Timestamp>,
     location: &str,
 ) -> Result<(KeptFile, Vec<KeptFile>), BackupProblem> {
-    let list = format!("`trireme cluster backup list {location}` shows what can be restored");
+    let place = shell_word(location);
+    let list = format!("`trireme cluster backup list {place}` shows what can be restored");
     let mut bases = plan::backups(files);
     bases.retain(|base| name.is_none_or(|name| base.name() == name));
     let Some(oldest) = bases.first() else {
@@ -184,6 +192,21 @@ fn choose(
     Ok((base.clone(), segments))
 }
 
+/// Fails unless a backup has the cluster and the index in its name. The seal does not cover the name, so an old backup could
+/// pass as the newest.
+fn check_name(file: &KeptFile, cluster_id: &str, index: u64, path: &Path) -> Result<(), BackupProblem> {
+    if file.index == index && file.cluster == short_cluster_id(cluster_id) {
+        return Ok(());
+    }
+    Err(renamed(path, &format!("it has index {index} of cluster {cluster_id}")))
+}
+
+fn renamed(path: &Path, content: &str) -> BackupProblem {
+    let cause = format!("{} does not match its name: {content}", path.display());
+    let remedy = "move the file elsewhere and try again; check who can write to the backups";
+    BackupProblem::new(ProblemKind::Damaged, cause, remedy)
+}
+
 impl RestoreFrom {
     /// Chooses the files, and gets the backup onto this machine. The caller removes `scratch`.
     pub(crate) async fn fetch<'f>(&'f self, scratch: &'f Path) -> Result<Fetched<'f>, BackupProblem> {
@@ -195,8 +218,8 @@ impl RestoreFrom {
             changed_at: named.as_ref().map(|file| timestamp(file.time_ms)),
             is_exact: true,
         };
-        let (path, segments) = match &self.source {
-            BackupSource::Path(path) if name.is_some() && self.at.is_none() => (path.clone(), Vec::new()),
+        let (path, base, segments) = match &self.source {
+            BackupSource::Path(path) if name.is_some() && self.at.is_none() => (path.clone(), None, Vec::new()),
             BackupSource::Path(_) | BackupSource::Bucket(_) => {
                 let location = place.location();
                 let cluster = named.map(|file| file.cluster).or_else(|| self.cluster.clone());
@@ -206,7 +229,7 @@ impl RestoreFrom {
                 point.changed_at = Some(timestamp(base.time_ms));
                 point.is_exact = name.is_some() || self.at.is_some() || !plan::has_gap(&files);
                 (self.progress)(&format!("reading {}", point.backup));
-                (place.fetch(&base, scratch).await?, segments)
+                (place.fetch(&base, scratch).await?, Some(base), segments)
             }
         };
         Ok(Fetched {
@@ -214,6 +237,7 @@ impl RestoreFrom {
             place,
             scratch,
             path,
+            base,
             segments,
             point,
         })
@@ -249,6 +273,10 @@ impl Fetched<'_> {
         state: &mut AsideState,
         key: Option<&ClusterKey>,
     ) -> Result<RestoredPoint, BackupProblem> {
+        if let Some(base) = &self.base {
+            let header = state.header();
+            check_name(base, &header.cluster_id, header.applied_index, &self.path)?;
+        }
         let at_ms = self.from.at.map_or(i64::MAX, Timestamp::as_millisecond);
         let is_whole = self.point.is_exact;
         for file in &self.segments {
@@ -260,6 +288,10 @@ impl Fetched<'_> {
             let (sealed, key) = opened.ok_or_else(|| BackupProblem::damaged(&path, "it is not sealed"))?;
             let replayed = segment::replay(&mut sealed.unseal(key), state, at_ms);
             let replayed = replayed.map_err(|error| BackupProblem::of_file("apply", &path, &error))?;
+            let reached = state.state_hash().0;
+            if !replayed.has_later && reached < file.index {
+                return Err(renamed(&path, &format!("its log ends at index {reached}")));
+            }
             if matches!(self.place, BackupSource::Bucket(_)) {
                 directory::remove(&path)?;
             }
@@ -341,5 +373,17 @@ mod tests {
         let refused = of_cluster(clusters(), None, "here").unwrap_err();
         assert!(refused.cause.ends_with("1a2b, 9f00"), "{refused}");
         assert_eq!(of_cluster(clusters(), Some("1a"), "here"), Ok(files()));
+    }
+
+    #[test]
+    fn a_renamed_backup_is_refused() {
+        let file = KeptFile::parse("1a2b3c4d-20261226T070000.000Z-s2-90.backup", 1).unwrap();
+        let check = |cluster_id: &str, index: u64| check_name(&file, cluster_id, index, Path::new("b"));
+        assert_eq!(check("1a2b3c4d-0000", 90), Ok(()));
+        assert!(check("9f000000-0000", 90).is_err());
+        assert_eq!(
+            check("1a2b3c4d-0000", 10).unwrap_err().cause,
+            "b does not match its name: it has index 10 of cluster 1a2b3c4d-0000"
+        );
     }
 }

@@ -5,7 +5,7 @@
 //! and the header, which has a random salt. Each frame authenticates its number and its flag, so a reader notices every change,
 //! and a missing end.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 
 use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 use prost::Message;
@@ -82,6 +82,20 @@ fn read_length(input: &mut impl Read, length_max: usize) -> io::Result<usize> {
         return Err(damaged("a length in it is too large"));
     }
     Ok(length)
+}
+
+/// Reads the length of a frame, and the flag that marks the last one.
+fn read_frame_head(input: &mut impl Read) -> io::Result<(usize, bool)> {
+    // Deflate makes random data a little larger.
+    let length = read_length(input, 2 * SEALED_FRAME_BYTES)?;
+    if length == 0 {
+        return Err(damaged("a frame in it is empty"));
+    }
+    match read_bytes(input, 1)?[0] {
+        0 => Ok((length, false)),
+        1 => Ok((length, true)),
+        _ => Err(damaged("a flag in it is invalid")),
+    }
 }
 
 impl<W: Write> SealedWriter<W> {
@@ -166,15 +180,26 @@ impl<R: Read> SealedFile<R> {
     }
 }
 
+impl<R: Read + Seek> SealedFile<R> {
+    /// Fails unless the file ends with its last frame. Needs no key, and skips the content of the frames.
+    pub(crate) fn check_length(mut self) -> io::Result<()> {
+        loop {
+            let (length, is_last) = read_frame_head(&mut self.input)?;
+            let length = i64::try_from(length).map_err(io::Error::other)?;
+            let frame_end = self.input.seek(SeekFrom::Current(length))?;
+            if is_last {
+                if self.input.seek(SeekFrom::End(0))? != frame_end {
+                    return Err(damaged("it does not end with its last frame"));
+                }
+                return Ok(());
+            }
+        }
+    }
+}
+
 impl<R: Read> SealedReader<R> {
     fn read_frame(&mut self) -> io::Result<()> {
-        // Deflate makes random data a little larger.
-        let length = read_length(&mut self.input, 2 * SEALED_FRAME_BYTES)?;
-        let is_last = match read_bytes(&mut self.input, 1)?[0] {
-            0 => false,
-            1 => true,
-            _ => return Err(damaged("a flag in it is invalid")),
-        };
+        let (length, is_last) = read_frame_head(&mut self.input)?;
         let sealed = read_bytes(&mut self.input, length)?;
         let deflated = sealing::open(&self.cipher, &place_of(self.frames, is_last), &sealed);
         let deflated = deflated.ok_or_else(|| damaged("it was changed, or belongs to another cluster"))?;
@@ -259,5 +284,19 @@ mod tests {
         let file = [&MAGIC[..], &length[..]].concat();
         let error = SealedFile::open(&file[..]).err().unwrap();
         assert!(error.to_string().contains("too large"), "{error}");
+    }
+
+    #[test]
+    fn a_wrong_length_is_noticed_without_the_key() {
+        let is_whole = |file: &[u8]| {
+            let opened = SealedFile::open(io::Cursor::new(file)).ok().flatten();
+            opened.is_some_and(|sealed| sealed.check_length().is_ok())
+        };
+        let file = seal(&vec![0; SEALED_FRAME_BYTES + 1]);
+        assert!(is_whole(&file));
+        assert!(!is_whole(&[&file[..], &[0][..]].concat()));
+        for at in 0..file.len() {
+            assert!(!is_whole(&file[..at]), "the first {at} bytes");
+        }
     }
 }

@@ -8,8 +8,8 @@ mod schedule;
 mod show;
 pub(super) mod source;
 
-use std::fs::{self, OpenOptions};
-use std::io::{IsTerminal, Write};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -110,12 +110,36 @@ async fn take_now(session: &Session) -> Result<()> {
     }
 }
 
-async fn save_as(file: &Path, overwrite: bool, session: &Session) -> Result<()> {
-    if file.exists() && !overwrite {
-        return Err(Failure::new(Exit::Local, format!("{} exists already", file.display()))
-            .help("choose another name, or pass --overwrite")
-            .into());
+/// Fails if the backup cannot get this name.
+fn check_target(file: &Path, overwrite: bool) -> Result<(), Failure> {
+    let (fault, help) = if file.is_dir() {
+        ("is a directory", "name a file in it")
+    } else if file.exists() && !overwrite {
+        ("exists already", "choose another name, or pass --overwrite")
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(Exit::Local, format!("{} {fault}", file.display())).help(help))
+}
+
+/// Creates a file that only its owner can read.
+fn create_private(path: &Path) -> io::Result<File> {
+    // Another user may have put a link or a file of their own there. If it cannot be removed, `create_new` fails.
+    let _ = fs::remove_file(path);
+    OpenOptions::new().create_new(true).write(true).mode(0o600).open(path)
+}
+
+/// Gives a complete backup its name, or removes it.
+fn publish(part: &Path, file: &Path) -> Result<()> {
+    let renamed = files::rename_synced(part, file);
+    if renamed.is_err() {
+        let _ = fs::remove_file(part);
     }
+    renamed.with_context(|| format!("cannot create {}", file.display()))
+}
+
+async fn save_as(file: &Path, overwrite: bool, session: &Session) -> Result<()> {
+    check_target(file, overwrite)?;
     let beside = beside(file);
     let saved = save(session, &beside).await;
     let (info, bytes, seconds) = match saved {
@@ -126,7 +150,7 @@ async fn save_as(file: &Path, overwrite: bool, session: &Session) -> Result<()> 
             return Err(error);
         }
     };
-    files::rename_synced(&beside, file).with_context(|| format!("cannot create {}", file.display()))?;
+    publish(&beside, file)?;
     say(format!(
         "{} saved: revision {} of cluster {}, {}, checksum verified, {seconds:.1} s; to restore it, you need the recovery key {} \
          (`trireme cluster recovery-key`)",
@@ -143,14 +167,7 @@ pub(crate) async fn save(session: &Session, path: &Path) -> Result<(BackupInfo, 
     let call = |link: Link| async move { ClusterClient::new(link.channel).backup(BackupRequest {}).await };
     let mut chunks = session.client.read(call).await?;
     let cannot_write = || format!("cannot write {}", path.display());
-    // Another user may have put a link or a file of their own there. If it cannot be removed, `create_new` fails.
-    let _ = fs::remove_file(path);
-    let mut out = OpenOptions::new()
-        .create_new(true)
-        .write(true)
-        .mode(0o600)
-        .open(path)
-        .with_context(cannot_write)?;
+    let mut out = create_private(path).with_context(cannot_write)?;
     let mut info = BackupInfo::default();
     let mut progress = Progress::begin();
     loop {
@@ -198,7 +215,7 @@ impl Progress {
             started: Instant::now(),
             shown: None,
             bytes: 0,
-            on: std::io::stderr().is_terminal(),
+            on: io::stderr().is_terminal(),
         }
     }
 
@@ -237,6 +254,8 @@ fn line(bytes: u64, estimated: u64, seconds: f64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
     use super::*;
 
     #[test]
@@ -248,5 +267,34 @@ mod tests {
     #[test]
     fn the_part_stands_beside_the_file() {
         assert_eq!(beside(Path::new("/b/monday")), Path::new("/b/monday.part"));
+    }
+
+    #[test]
+    fn a_directory_is_refused_and_no_part_stays() {
+        let directory = tempfile::tempdir().unwrap();
+        let [target, part] = ["b", "b.part"].map(|name| directory.path().join(name));
+        fs::create_dir(&target).unwrap();
+        fs::write(&part, "backup").unwrap();
+        let refused = check_target(&target, true).unwrap_err();
+        assert!(refused.message.ends_with("is a directory"), "{}", refused.message);
+        assert!(check_target(&part, false).is_err());
+        assert!(check_target(&part, true).is_ok());
+        assert!(publish(&part, &target).is_err());
+        assert!(!part.exists());
+    }
+
+    #[test]
+    fn a_link_in_place_of_the_part_is_not_followed() {
+        let directory = tempfile::tempdir().unwrap();
+        let [other, soft, hard] = ["other", "soft.part", "hard.part"].map(|name| directory.path().join(name));
+        fs::write(&other, "kept").unwrap();
+        symlink(&other, &soft).unwrap();
+        fs::hard_link(&other, &hard).unwrap();
+        for part in [soft, hard] {
+            create_private(&part).unwrap().write_all(b"backup").unwrap();
+            assert_eq!(fs::read_to_string(&other).unwrap(), "kept");
+            let mode = fs::symlink_metadata(&part).unwrap().permissions().mode();
+            assert_eq!(mode & 0o777, 0o600);
+        }
     }
 }

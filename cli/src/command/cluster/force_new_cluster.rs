@@ -10,6 +10,7 @@ use trireme_control_plane::server::{
     ForceNewClusterError, OldKeys, Restore, inspect, recover as recover_data, restore as restore_backup,
 };
 use trireme_control_plane::{BackupError, RecoverError, RestoreError, SurvivingReplica};
+use trireme_logic::human::shell_word;
 
 use super::backup::source::{SourceArgs, failure, show_step, warn_unless_exact};
 use crate::command::server::host_name;
@@ -97,15 +98,24 @@ pub(crate) async fn restore(args: RestoreArgs) -> Result<()> {
     } else {
         "The certificate authority is new: agents join with tokens (`trireme token create`)."
     };
-    let start = match Layout::of_server(&data_dir) {
-        Some(local) => format!("trireme up --data-dir {}", local.root().display()),
-        None => format!("trireme install server --name {name} --data-dir {}", data_dir.display()),
-    };
+    let start = start_command(&name, &data_dir);
     say(format!(
         "{} restored{log}: revision {} of cluster {}; it continues with revision {}.\n{agents}\nStart its first server, and \
          then let others join (`trireme cluster add`):\n\n  {start}\n",
         point.backup, cluster.former_revision, header.cluster_id, cluster.revision,
     ))
+}
+
+/// Returns the command that starts a restored server.
+fn start_command(name: &str, data_dir: &Path) -> String {
+    match Layout::of_server(data_dir) {
+        Some(local) => format!("trireme up --data-dir {}", shell_word(local.root().display())),
+        None => format!(
+            "trireme install server --name {} --data-dir {}",
+            shell_word(name),
+            shell_word(data_dir.display())
+        ),
+    }
 }
 
 /// Runs `cluster recover`.
@@ -138,7 +148,7 @@ fn next_steps(data_dir: &Path) -> String {
             "The old servers must never run again: first delete their data, all other directories in {}. Then \
              `trireme up --data-dir {}` starts the server, and adds the others anew.",
             local.server("").display(),
-            local.root().display()
+            shell_word(local.root().display())
         ),
         None => {
             "Start it as before: `systemctl start trireme-server`.\nThe old servers must never run again: delete their \
@@ -232,5 +242,13 @@ mod tests {
         );
         assert!(told.contains("Lost: writes"), "{told}");
         assert!(!report(&survivor(120)).contains("may not have been"));
+    }
+
+    #[test]
+    fn a_shell_can_run_the_start_command() {
+        assert_eq!(
+            start_command("oar-1", Path::new("/my data")),
+            "trireme install server --name oar-1 --data-dir '/my data'"
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! `cluster rotate-keys`, `recovery-key` and `certs` commands: the keys of stored data, and all certificates.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::Args;
@@ -121,16 +121,21 @@ pub(super) async fn recovery_key(args: RecoveryKeyArgs, session: &Session) -> Re
     let Some(path) = args.output else {
         return print(&text);
     };
-    if path.is_file() && std::fs::read_to_string(&path).map_or(true, |old| !old.is_empty() && old != text) {
-        return Err(Failure::new(Exit::Local, format!("{} exists already", path.display()))
-            .help("it may be the only key of another cluster's backups; choose another name, or remove the file")
-            .into());
-    }
-    replace_file(&path, text.as_bytes(), KEY_FILE_MODE).with_context(|| format!("cannot write {}", path.display()))?;
+    write_key(&path, &text)?;
     say(format!(
         "{} written; keep it apart from the backups, because it opens them",
         path.display()
     ))
+}
+
+/// Writes the recovery key, unless the file has other content.
+fn write_key(path: &Path, text: &str) -> Result<()> {
+    if path.is_file() && std::fs::read_to_string(path).map_or(true, |old| !old.is_empty() && old != text) {
+        return Err(Failure::new(Exit::Local, format!("{} exists already", path.display()))
+            .help("it may be the only key of another cluster's backups; choose another name, or remove the file")
+            .into());
+    }
+    replace_file(path, text.as_bytes(), KEY_FILE_MODE).with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Lists all certificates.
@@ -212,6 +217,23 @@ mod tests {
             unreadable: 2,
         };
         assert_eq!(Progress::of(&response), expected);
+    }
+
+    #[test]
+    fn another_recovery_key_is_not_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("recovery.key");
+        write_key(&path, "ours\n").unwrap();
+        write_key(&path, "ours\n").unwrap();
+        assert_eq!(
+            Failure::of(&write_key(&path, "theirs\n").unwrap_err()).exit,
+            Exit::Local
+        );
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "ours\n");
+        std::fs::write(&path, [0xff_u8]).unwrap();
+        assert!(write_key(&path, "ours\n").is_err(), "the file is not text");
+        std::fs::write(&path, "").unwrap();
+        write_key(&path, "ours\n").unwrap();
     }
 
     #[test]

@@ -129,6 +129,33 @@ fn the_log_is_kept_from_a_backup_on() {
 }
 
 #[test]
+fn a_small_number_of_backups_does_not_shorten_the_log() {
+    let schedule = BackupSchedule {
+        keep_last: 1,
+        keep_daily: 0,
+        keep_weekly: 0,
+        keep_log_seconds: 600,
+        ..default_schedule()
+    };
+    let mut files: Vec<KeptFile> = Vec::new();
+    for minute in 0..60_i64 {
+        let index = minute.unsigned_abs();
+        files.push(if index.is_multiple_of(2) {
+            backup(minute, index)
+        } else {
+            segment(minute, index - 1, index)
+        });
+        let gone: Vec<KeptFile> = expired(&files, &schedule).into_iter().cloned().collect();
+        files.retain(|file| !gone.contains(file));
+        assert!(backups(&files).len() <= 3, "minute {minute}");
+        if minute >= 10 {
+            let from = (describe(String::new(), &files).restorable_from_ms - MONDAY_MS) / MINUTE_MS;
+            assert!((10..20).contains(&(minute - from)), "minute {minute}: from {from}");
+        }
+    }
+}
+
+#[test]
 fn the_larger_kind_of_files_gives_way() {
     let mut files = vec![backup(0, 10), backup(1, 20), backup(2, 30), segment(3, 31, 40)];
     assert!(evicted(&files, 0).is_empty());
@@ -172,6 +199,6 @@ fn the_bucket_gets_one_backup_a_period_and_the_log_of_one_server() {
 fn a_report_has_a_bounded_size() {
     let files: Vec<KeptFile> = (0..500).map(|n| backup(n, n.unsigned_abs())).collect();
     let listed = describe(String::new(), &files).backups;
-    assert_eq!(listed.len(), BACKUPS_KEPT_MAX + 1);
+    assert_eq!(listed.len(), LISTED_BACKUPS_MAX);
     assert_eq!(listed.last(), Some(&to_wire(&files[499])));
 }
