@@ -29,12 +29,12 @@ const LOOK_AFTER: Duration = Duration::from_millis(250);
 
 Every server and agent is a separate process. Run the command again to start those that are not running, with the existing data.")]
 pub(crate) struct UpArgs {
-    /// Number of servers
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
-    servers: u16,
-    /// Number of node agents
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(0..=100))]
-    agents: u16,
+    /// Number of servers (default: as many as the cluster has; 3 for a new one)
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=9))]
+    servers: Option<u16>,
+    /// Number of node agents (default: as many as the cluster has; 2 for a new one)
+    #[arg(long, value_parser = clap::value_parser!(u16).range(0..=100))]
+    agents: Option<u16>,
     /// The cluster's data directory
     #[arg(long, default_value = DEFAULT_DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,

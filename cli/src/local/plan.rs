@@ -5,12 +5,19 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
+use trireme_logic::human::shell_word;
 use trireme_proto::files;
 use trireme_schema::text::counted;
 
 use crate::command::agent::{Cni, RuntimeKind};
 use crate::exit::{Exit, Failure};
 use crate::local::layout::Layout;
+
+/// Number of servers in a new cluster, unless the user requests another.
+const DEFAULT_SERVERS: u16 = 3;
+
+/// Number of agents in a new cluster, unless the user requests another.
+const DEFAULT_AGENTS: u16 = 2;
 
 /// Ports per server: one for clients, one for the other servers.
 const PORTS_PER_SERVER: u16 = 2;
@@ -75,8 +82,9 @@ pub(crate) struct AgentPlan {
 /// Cluster that the user requests.
 #[derive(Debug, Clone)]
 pub(crate) struct Wish {
-    pub(crate) servers: u16,
-    pub(crate) agents: u16,
+    /// Without a number, an existing cluster keeps its own.
+    pub(crate) servers: Option<u16>,
+    pub(crate) agents: Option<u16>,
     /// Address at which new servers listen.
     pub(crate) host: IpAddr,
     /// Address ranges of the pods and of the services, if they are not to be chosen.
@@ -102,14 +110,19 @@ impl Plan {
             cni: wish.cni,
             image_dir: None,
         };
-        plan.grow(wish)?;
+        plan.grow(&Wish {
+            servers: wish.servers.or(Some(DEFAULT_SERVERS)),
+            agents: wish.agents.or(Some(DEFAULT_AGENTS)),
+            ..wish.clone()
+        })?;
         Ok(plan)
     }
 
     /// Adds servers and agents. Never removes any: use `cluster remove` and `drain` for that.
     pub(crate) fn grow(&mut self, wish: &Wish) -> Result<(), Failure> {
         let first_port = self.servers.first().map_or(wish.base_port, |server| server.api_port);
-        while self.servers.len() < usize::from(wish.servers) {
+        let [servers, agents] = [wish.servers, wish.agents].map(|count| count.map_or(0, usize::from));
+        while self.servers.len() < servers {
             let number = self.servers.len() + 1;
             let offset = u16::try_from(number - 1)
                 .ok()
@@ -120,7 +133,7 @@ impl Plan {
             let Some(api_port) = api_port else {
                 return Err(Failure::usage(format!(
                     "--base-port {first_port} leaves no ports for {}",
-                    counted(wish.servers.into(), "server")
+                    counted(servers, "server")
                 )));
             };
             self.servers.push(ServerPlan {
@@ -134,7 +147,7 @@ impl Plan {
         if wish.etcd {
             self.add_etcd_ports()?;
         }
-        while self.agents.len() < usize::from(wish.agents) {
+        while self.agents.len() < agents {
             self.agents.push(AgentPlan {
                 name: format!("node-{}", self.agents.len() + 1),
                 joined: false,
@@ -180,7 +193,7 @@ impl Plan {
         let plan = serde_json::from_str(&text).map_err(|error| {
             let help = format!(
                 "it was edited by hand; `trireme down --wipe --data-dir {}` deletes the cluster",
-                layout.root().display()
+                shell_word(layout.root().display())
             );
             Failure::new(Exit::Local, format!("{} is damaged: {error}", path.display())).help(help)
         })?;
@@ -202,8 +215,8 @@ mod tests {
 
     fn wish(servers: u16, agents: u16, base_port: u16) -> Wish {
         Wish {
-            servers,
-            agents,
+            servers: Some(servers),
+            agents: Some(agents),
             host: loopback(),
             ranges: [None, None],
             base_port,
@@ -227,6 +240,20 @@ mod tests {
         let before = plan.clone();
         plan.grow(&wish(1, 1, 7000)).unwrap();
         assert_eq!(plan, before);
+    }
+
+    #[test]
+    fn default_numbers_are_only_for_a_new_cluster() {
+        let shape = |plan: &Plan| (plan.servers.len(), plan.agents.len());
+        let mut plain = wish(0, 0, 7000);
+        (plain.servers, plain.agents) = (None, None);
+        assert_eq!(shape(&Plan::new(&plain).unwrap()), (3, 2));
+        let mut plan = Plan::new(&wish(1, 0, 7000)).unwrap();
+        plan.grow(&plain).unwrap();
+        assert_eq!(shape(&plan), (1, 0));
+        plain.agents = Some(1);
+        plan.grow(&plain).unwrap();
+        assert_eq!(shape(&plan), (1, 1));
     }
 
     #[test]

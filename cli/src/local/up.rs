@@ -14,6 +14,7 @@ use anyhow::{Context, Result};
 use sha2::Digest as _;
 use tokio::time::Instant;
 use trireme_client::{Client, Kubeconfig, Link};
+use trireme_logic::human::shell_word;
 use trireme_proto::v1::cluster_client::ClusterClient;
 use trireme_proto::v1::{CreateTokenRequest, JoinRole};
 use trireme_schema::text::counted;
@@ -288,7 +289,7 @@ impl Up {
         let down = if self.layout.root() == std::path::absolute(DEFAULT_DATA_DIR).unwrap_or_default() {
             "trireme down".to_owned()
         } else {
-            format!("trireme down --data-dir {}", self.layout.root().display())
+            format!("trireme down --data-dir {}", shell_word(self.layout.root().display()))
         };
         let etcd = match self.plan.etcd_endpoints() {
             endpoints if endpoints.is_empty() => String::new(),
@@ -309,7 +310,7 @@ impl Up {
             self.plan.addresses().join(", "),
             self.layout.root().display(),
             self.layout.root().join("logs").display(),
-            self.layout.kubeconfig().display(),
+            shell_word(self.layout.kubeconfig().display()),
             self.plan.agents.first().map_or("NAME", |agent| agent.name.as_str()),
         )
     }

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use tokio::time::Instant;
 use trireme_client::{Api, Client, ClientError};
+use trireme_logic::admission::PERMANENT_NAMESPACES;
 use trireme_proto::{api::core::v1::Namespace, v1::Member};
 
 use super::{Up, is_ready};
@@ -84,7 +85,7 @@ impl Up {
     /// Waits for the namespaces that cannot be deleted. A new server creates them a moment after its election.
     pub(super) async fn wait_for_namespaces(&mut self, client: &Client) -> Result<()> {
         let namespaces = Api::<Namespace>::all(client);
-        for name in ["default", "kube-public", "kube-system"] {
+        for &name in PERMANENT_NAMESPACES {
             loop {
                 match namespaces.get_opt(name).await {
                     Ok(Some(_)) => break,

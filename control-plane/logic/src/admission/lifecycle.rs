@@ -7,8 +7,8 @@ use super::{
 };
 use crate::{kind::Kind as _, kinds::is_same, object::Object};
 
-/// Namespaces that the cluster needs.
-const PERMANENT: &[&str] = &["default", "kube-system", "kube-public"];
+/// Namespaces that the cluster needs. They cannot be deleted.
+pub const PERMANENT_NAMESPACES: &[&str] = &["default", "kube-system", "kube-public"];
 
 /// Checks the phase of namespaces.
 #[derive(Debug, Clone, Copy)]
@@ -28,7 +28,8 @@ impl AdmissionPlugin for NamespaceLifecycle {
         let namespace = request.key.namespace.as_str();
         match request.operation {
             Operation::Delete
-                if is_same(request.info, &Namespace::INFO) && PERMANENT.contains(&request.key.name.as_str()) =>
+                if is_same(request.info, &Namespace::INFO)
+                    && PERMANENT_NAMESPACES.contains(&request.key.name.as_str()) =>
             {
                 Err(AdmissionError::forbidden(request, "this namespace may not be deleted"))
             }

@@ -34,7 +34,7 @@ pub use self::{
     certificate_subject::CertificateSubjectRestriction,
     claim_resize::PersistentVolumeClaimResize,
     ingress_class::{DefaultIngressClass, default_of as default_ingress_class_of},
-    lifecycle::NamespaceLifecycle,
+    lifecycle::{NamespaceLifecycle, PERMANENT_NAMESPACES},
     limit_ranger::{LimitRanger, apply_limit_ranges, check_limit_ranges},
     node_taint::TaintNodesByCondition,
     pod_security::{
