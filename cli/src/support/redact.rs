@@ -34,6 +34,8 @@ static PATTERNS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         (r"(://)[^/@\s:]*:[^/@\s]+@", "${1}<hidden>@"),
         (r"\b(Bearer )[\w.~+/=-]{8,}", "${1}<hidden>"),
         (r"(trireme-recovery-[0-9a-f]{8}-)[0-9a-f]+", "${1}<hidden>"),
+        // Queries of URLs, such as that of a failed probe in an event.
+        (r#"(https?://[^\s"?]*\?)[^\s"\\]+"#, "${1}<hidden>"),
         // Bootstrap tokens.
         (r"\b([a-z0-9]{6}\.)[a-z0-9]{16}\b", "${1}<hidden>"),
         (
@@ -64,6 +66,12 @@ pub(crate) fn object(value: &mut Value) {
                     Value::Array(variables) if name == "env" => {
                         variables.iter_mut().filter_map(Value::as_object_mut).for_each(variable);
                     }
+                    // Probes and hooks have the query of their URL there.
+                    Value::String(path) if name == "path" => {
+                        if let Some(at) = path.find('?') {
+                            path.replace_range(at + 1.., HIDDEN);
+                        }
+                    }
                     field if OPEN_FIELDS.contains(&name.as_str()) => *field = HIDDEN.into(),
                     field => object(field),
                 }
@@ -88,7 +96,7 @@ mod tests {
 
     #[test]
     fn every_pattern_is_valid() {
-        assert_eq!(PATTERNS.len(), 8);
+        assert_eq!(PATTERNS.len(), 9);
     }
 
     #[test]
@@ -103,6 +111,10 @@ mod tests {
             ("eyJhbGciOi.eyJpc3Mi.c2ln", "join with <hidden> now"),
             ("abcdef.0123456789abcdef", "join with abcdef.<hidden> now"),
             ("https://ann:pw@a.test/b", "join with https://<hidden>@a.test/b now"),
+            (
+                r#"Get \"http://10.0.0.7:80/ready?k=1&l=2\": reset"#,
+                r#"join with Get \"http://10.0.0.7:80/ready?<hidden>\": reset now"#,
+            ),
             ("Bearer 0123456789", "join with Bearer <hidden> now"),
             ("SECRET_ACCESS_KEY=a/b", "join with SECRET_ACCESS_KEY=<hidden> now"),
             (
@@ -131,13 +143,22 @@ mod tests {
                 "args": ["secret"],
                 "env": [{"name": "C", "value": "secret"}, {"name": "D", "valueFrom": {"secretKeyRef": {"name": "e"}}}],
                 "livenessProbe": {"exec": {"command": ["secret"]}},
+                "readinessProbe": {"httpGet": {"path": "/ready?k=1"}},
+                "lifecycle": {"preStop": {"httpGet": {"path": "/stop?k=2"}}},
             }]},
             "status": {"phase": "Running"},
         });
         object(&mut pod);
         let shown = pod.to_string();
         assert!(!shown.contains("\"secret\""), "{shown}");
-        for kept in ["Running", "\"b\"", "\"C\"", "secretKeyRef"] {
+        for kept in [
+            "Running",
+            "\"b\"",
+            "\"C\"",
+            "secretKeyRef",
+            "\"/ready?<hidden>\"",
+            "\"/stop?<hidden>\"",
+        ] {
             assert!(shown.contains(kept), "{kept}: {shown}");
         }
     }
