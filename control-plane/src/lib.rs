@@ -74,6 +74,7 @@ pub use pki::TokenWebhookConfig;
 pub use recent_log::RecentLog;
 pub use server::{EtcdListen, ServerConfig, ServerError, Start, run as run_server};
 pub use trace::{FinishedSpan, SpanQueue};
+pub use transport::KEY_PROTOCOL as PAGE_KEY_PROTOCOL;
 pub use trireme_logic::{
     audit::{AuditPolicy, AuditPolicyError},
     controllers::selection::{ControllerSelection, UnknownController},

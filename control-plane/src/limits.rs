@@ -420,8 +420,28 @@ pub const MESSAGE_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of unfinished and unread messages of one connection, in bytes.
 pub const CONNECTION_UNFINISHED_BYTES: usize = 128 << 20;
 
-/// Maximum size of such messages of all connections of a port, in bytes.
+/// Maximum size of such messages on a port, in bytes. Users have this much together, and so have nodes, and the servers with the
+/// administrators.
 pub const PORT_UNFINISHED_BYTES: usize = 512 << 20;
+
+/// Maximum size of such messages of all callers without credentials, in bytes.
+pub const STRANGERS_UNFINISHED_BYTES: usize = 64 << 20;
+
+/// Number of callers that it takes to use up one of these limits.
+pub const UNFINISHED_SHARES: usize = 4;
+
+/// Number of counters over which callers are spread by chance. Callers with the same counter share its limit.
+pub const UNFINISHED_COUNTERS: usize = 256;
+
+/// Maximum number of watches of one user, or of the accounts of one namespace, that are starting or have unsent data. Further ones
+/// are refused.
+pub const UNREAD_WATCHES_MAX: usize = 256;
+
+/// Size that is counted for a request without credentials before its body, in bytes. Its headers can be as large.
+pub const STRANGER_HEAD_BYTES: usize = 64 << 10;
+
+/// Maximum size that is counted for one request without credentials, in bytes.
+pub const STRANGER_REQUEST_BYTES: usize = 512 << 10;
 
 /// Time limit for the headers of an HTTP/1.1 request.
 pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(15);
@@ -437,6 +457,9 @@ pub const HTTP1_BUFFER_BYTES: usize = 128 << 10;
 
 /// Maximum number of concurrent HTTP/2 streams on one connection.
 pub const STREAMS_MAX: u32 = 10_000;
+
+/// The same for a connection without a client certificate, which any stranger can open.
+pub const STREAMS_WITHOUT_CERTIFICATE_MAX: u32 = 1_000;
 
 /// Flow control window of an HTTP/2 stream in bytes.
 pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -527,6 +550,16 @@ pub const USAGE_FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of nodes in one message with resource usage. It stays below the size limit of a message even if each
 /// node has some hundred pods.
 pub const USAGE_BATCH_NODES: usize = 10;
+
+/// Maximum size of the pods in the resource usage of one node, in bytes. Further pods are left out, so that one node cannot make
+/// the message of a batch too large.
+pub const USAGE_REPORT_MAX_BYTES: usize = 384 << 10;
+
+/// Maximum number of pods in the resource usage of one node.
+pub const USAGE_REPORT_PODS_MAX: usize = 4_096;
+
+/// Maximum size of the text in a heartbeat, in bytes. The rest is cut off, so that one node cannot make a batch too large.
+pub const HEARTBEAT_TEXT_MAX_BYTES: usize = 512;
 
 /// Interval at which the leader updates node health.
 pub const NODE_HEALTH_PERIOD: Duration = Duration::from_millis(250);
@@ -626,6 +659,9 @@ pub const ESTABLISHING_PAUSE: Duration = Duration::from_millis(50);
 
 /// Period in which the leader checks which API servers answer, to list them as endpoints of `kubernetes`.
 pub const API_SERVERS_PERIOD: Duration = Duration::from_secs(1);
+
+/// Number of status calls in a row that a server must miss to leave the endpoints of `kubernetes`.
+pub const API_SERVER_MISSED_CALLS: u32 = 3;
 
 /// Bytes of entries with which a message of network state ends; the rest of them follow in further messages.
 pub const NETWORK_MESSAGE_BYTES: usize = 4 << 20;
@@ -824,7 +860,7 @@ pub const STATE_METRICS_READERS_MAX: usize = 4;
 /// Maximum number of streams of the web page on one server. Those of administrators are admitted beyond it.
 pub const PAGE_STREAMS_MAX: usize = 128;
 
-/// Maximum number of streams of the web page that one user has on one server.
+/// Maximum number of streams of the web page that one user has on one server. The service accounts of a namespace count as one.
 pub const PAGE_STREAMS_PER_USER_MAX: usize = 16;
 
 /// Time that a stream of the web page pauses for each unit of time that it computed. All streams together use 1 % of a core.

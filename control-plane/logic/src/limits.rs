@@ -15,6 +15,8 @@ pub const OBJECT_MESSAGES: usize = trireme_proto::limits::MESSAGES_MAX;
 pub const PATCH_OPERATIONS: usize = 10_000;
 /// Maximum total size in bytes that the `copy` operations of one JSON patch may add.
 pub const PATCH_COPIED_BYTES: usize = 3 << 20;
+/// Maximum total size in bytes that a strategic merge patch reads again because items of a list have the same merge key.
+pub const PATCH_REREAD_BYTES: usize = 16 << 20;
 /// Maximum bytes of a patch.
 pub const PATCH_SIZE_BYTES: usize = 3 << 20;
 
@@ -225,6 +227,8 @@ pub const EVENTS_PER_RECONCILE: usize = 10;
 pub const POOL_ADDRESSES_SEARCHED: usize = 4096;
 /// Maximum number of ports of its own programs that a node reports.
 pub const HOST_PORTS_PER_NODE: usize = 64;
+/// Maximum number of names of extended resources that are recorded as reported by a node's agent.
+pub const DEVICE_RESOURCES_PER_NODE: usize = 128;
 /// Maximum number of addresses that the control plane writes to one Endpoints object.
 pub const ADDRESSES_PER_ENDPOINTS: usize = 1000;
 /// Maximum number of endpoints that the control plane puts in one EndpointSlice.

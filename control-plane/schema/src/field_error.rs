@@ -191,7 +191,7 @@ impl FieldErrors {
     /// Returns an empty collector at the same path.
     pub(crate) fn sibling(&self) -> Self {
         Self {
-            path: self.path.clone(),
+            path: self.shown_path().to_owned(),
             errors: Vec::new(),
         }
     }
@@ -210,7 +210,11 @@ impl FieldErrors {
 
     /// Returns an error at the current path. Without a path it is about the whole object.
     pub(crate) fn error(&self, reason: FieldErrorReason, message: String) -> FieldError {
-        let field = if self.path.is_empty() { NO_PATH } else { &self.path };
+        let field = if self.path.is_empty() {
+            NO_PATH
+        } else {
+            self.shown_path()
+        };
         let field = field.to_owned();
         FieldError { reason, field, message }
     }
@@ -220,10 +224,15 @@ impl FieldErrors {
         self.errors.iter().any(|error| reasons.contains(&error.reason))
     }
 
+    /// Returns the part of the path that an error shows.
+    fn shown_path(&self) -> &str {
+        &self.path[..self.path.floor_char_boundary(limits::ERROR_PATH_BYTES)]
+    }
+
     fn push(&mut self, reason: FieldErrorReason, message: String) {
         self.add(FieldError {
             reason,
-            field: self.path.clone(),
+            field: self.shown_path().to_owned(),
             message,
         });
     }
@@ -310,5 +319,12 @@ mod tests {
             errors[limits::FIELD_ERRORS - 1].field,
             format!("[{}]", limits::FIELD_ERRORS - 1)
         );
+    }
+
+    #[test]
+    fn a_long_path_is_cut_off() {
+        let mut errors = FieldErrors::default();
+        errors.field(&"é".repeat(limits::ERROR_PATH_BYTES), |errors| errors.required(""));
+        assert_eq!(errors.into_errors()[0].field.len(), limits::ERROR_PATH_BYTES);
     }
 }

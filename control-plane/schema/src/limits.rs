@@ -2,6 +2,8 @@
 
 /// Maximum number of validation errors reported for one object.
 pub(crate) const FIELD_ERRORS: usize = 1_000;
+/// Maximum bytes of the path in one of these errors. The rest is cut off, because all errors below a long key repeat it.
+pub(crate) const ERROR_PATH_BYTES: usize = 4 << 10;
 /// Maximum nesting depth of the JSON of a schema. Objects that fit into it nest less deeply than JSON may.
 pub(crate) const SCHEMA_DEPTH: usize = trireme_proto::limits::JSON_DEPTH_MAX;
 /// Maximum number of comparisons of a value with a schema in one validation. Combined schemas can compare a value many

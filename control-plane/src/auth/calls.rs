@@ -24,11 +24,14 @@ const SERVICES: &[(&str, &[Role])] = &[
     // The schedule decides where all data is sent.
     ("trireme.v1.Backups", ADMINS),
     ("trireme.v1.Drills", ADMINS),
-    // These return static data.
-    ("grpc.health.v1.Health", ANYONE),
-    ("grpc.reflection.v1.ServerReflection", ANYONE),
-    ("grpc.reflection.v1alpha.ServerReflection", ANYONE),
+    // These return static data, but a stream holds memory for as long as its caller wants.
+    ("grpc.health.v1.Health", IDENTIFIED),
+    ("grpc.reflection.v1.ServerReflection", IDENTIFIED),
+    ("grpc.reflection.v1alpha.ServerReflection", IDENTIFIED),
 ];
+
+/// The method that probes call, without credentials.
+const HEALTH_CHECK: &str = "grpc.health.v1.Health/Check";
 
 /// Roles of single methods.
 const METHODS: &[(&str, &[Role])] = &[
@@ -82,6 +85,9 @@ const METHODS: &[(&str, &[Role])] = &[
 #[must_use]
 pub fn permitted_roles(path: &str) -> &'static [Role] {
     let method = path.strip_prefix('/').unwrap_or(path);
+    if method == HEALTH_CHECK {
+        return ANYONE;
+    }
     let service = method.split('/').next().unwrap_or_default();
     let by_method = METHODS.iter().find(|(name, _)| *name == method);
     by_method
@@ -216,9 +222,10 @@ mod tests {
             ),
             ("/trireme.peer.v1.Peer/Append", [false, true, false, false]),
             ("/grpc.health.v1.Health/Check", [true, true, true, true]),
+            ("/grpc.health.v1.Health/Watch", [true, true, true, false]),
             (
                 "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
-                [true, true, true, true],
+                [true, true, true, false],
             ),
             ("/trireme.v1.Resources/Unheard", [false, false, false, false]),
             ("/other.Service/Method", [false, false, false, false]),

@@ -13,7 +13,7 @@ use std::{
 use tokio::time::Instant;
 use trireme_proto::v1::{Heartbeat, NodeHeartbeat};
 
-use crate::limits::HEARTBEAT_KEPT;
+use crate::limits::{HEARTBEAT_KEPT, HEARTBEAT_TEXT_MAX_BYTES};
 
 /// Latest heartbeats that this server knows.
 #[derive(Debug, Default)]
@@ -60,7 +60,10 @@ impl State {
 
 impl Heartbeats {
     /// Records a heartbeat from a local session.
-    pub(crate) fn record(&self, node: &str, heartbeat: Heartbeat, now: Instant) {
+    pub(crate) fn record(&self, node: &str, mut heartbeat: Heartbeat, now: Instant) {
+        let end = heartbeat.message.floor_char_boundary(HEARTBEAT_TEXT_MAX_BYTES);
+        heartbeat.message.truncate(end);
+        heartbeat.message.shrink_to_fit();
         let record = Record::new(heartbeat, now);
         let mut state = self.lock();
         state.latest.insert(node.to_owned(), record.clone());
@@ -245,5 +248,18 @@ mod tests {
         let again = heartbeats.take_batch(later);
         assert_eq!(again.len(), 1);
         assert!(!again[0].heartbeat.as_ref().unwrap().ready);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_text_is_cut_off() {
+        let heartbeats = Heartbeats::default();
+        let heartbeat = Heartbeat {
+            ready: false,
+            message: "é".repeat(HEARTBEAT_TEXT_MAX_BYTES),
+        };
+        heartbeats.record("a", heartbeat, Instant::now());
+        let batch = heartbeats.take_batch(Instant::now());
+        let kept = batch[0].heartbeat.as_ref().expect("a heartbeat");
+        assert_eq!(kept.message.len(), HEARTBEAT_TEXT_MAX_BYTES);
     }
 }

@@ -9,12 +9,16 @@ use std::{
     time::Duration,
 };
 
+use prost::Message as _;
 use tokio::time::{Instant, MissedTickBehavior};
 use trireme_logic::world::ReportedUsage;
 use trireme_proto::v1::{ForwardUsageRequest, NodeUsageReport, ReadUsageRequest, UsageReport};
 
 use crate::{
-    limits::{USAGE_BATCH_NODES, USAGE_FORWARD_PERIOD, USAGE_FORWARD_TIMEOUT, USAGE_KEPT},
+    limits::{
+        USAGE_BATCH_NODES, USAGE_FORWARD_PERIOD, USAGE_FORWARD_TIMEOUT, USAGE_KEPT, USAGE_REPORT_MAX_BYTES,
+        USAGE_REPORT_PODS_MAX,
+    },
     peers::ServerPeers,
 };
 
@@ -72,7 +76,16 @@ impl State {
 
 impl UsageReports {
     /// Records a report from a local session.
-    pub(crate) fn record(&self, node: &str, report: UsageReport, now: Instant) {
+    pub(crate) fn record(&self, node: &str, mut report: UsageReport, now: Instant) {
+        report.pods.truncate(USAGE_REPORT_PODS_MAX);
+        let mut room = USAGE_REPORT_MAX_BYTES;
+        // A pod with thousands of containers does not hide the pods after it.
+        report.pods.retain(|pod| {
+            let rest = room.checked_sub(pod.encoded_len());
+            room = rest.unwrap_or(room);
+            rest.is_some()
+        });
+        report.pods.shrink_to_fit();
         let mut state = self.lock();
         state.set(node, report, now);
         state.local.insert(node.to_owned());
@@ -276,5 +289,19 @@ mod tests {
             });
             assert_eq!(found.collect::<Vec<_>>().join(" "), expected, "{request:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reports_are_bounded() {
+        let reports = UsageReports::default();
+        let now = Instant::now();
+        let mut large = report(1);
+        large.pods[0].name = "x".repeat(USAGE_REPORT_MAX_BYTES);
+        large.pods.resize(2 * USAGE_REPORT_PODS_MAX, PodUsage::default());
+        reports.record("a", large, now);
+        let batch = reports.take_batch(None, now);
+        let kept = batch[0].usage.as_ref().expect("a report");
+        assert_eq!(kept.pods.len(), USAGE_REPORT_PODS_MAX - 1);
+        assert!(kept.pods.iter().all(|pod| pod.name.is_empty()));
     }
 }

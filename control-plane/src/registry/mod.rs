@@ -46,6 +46,7 @@ mod selection;
 mod shared_events;
 mod stored;
 mod topics;
+mod unread_watches;
 mod update;
 mod watch;
 mod watch_object;
@@ -115,6 +116,7 @@ pub struct Registry {
     /// Index of objects by label and field, if there is one.
     finder: OnceLock<Arc<dyn Finder>>,
     shared_events: Arc<SharedEvents>,
+    unread_watches: unread_watches::UnreadWatches,
     contact: Contact,
     /// Network settings of a new cluster.
     initial_network: OnceLock<NetworkSettings>,
@@ -142,6 +144,7 @@ impl Registry {
             initial_network: OnceLock::new(),
             offered_ranges: pod_ranges::OfferedRanges::default(),
             shared_events: Arc::default(),
+            unread_watches: unread_watches::UnreadWatches::default(),
             _stop_policies: stop.drop_guard(),
         })
     }

@@ -21,6 +21,7 @@ use trireme_logic::{
 use trireme_proto::api::authentication::v1::{ExtraValue, UserInfo};
 
 use super::{
+    body::BodySender,
     browser,
     page::cookie,
     rest,
@@ -53,7 +54,12 @@ pub(super) async fn authenticate(
     next: Next,
 ) -> Response {
     match identify(&tokens, request.uri(), request.headers(), request.extensions()).await {
-        Ok(Some(identity)) => drop(request.extensions_mut().insert(identity)),
+        Ok(Some(identity)) => {
+            if let Some(sender) = request.extensions().get::<BodySender>() {
+                sender.identify(&identity);
+            }
+            request.extensions_mut().insert(identity);
+        }
         Ok(None) => {}
         Err(error) if is_grpc(request.headers()) => return refuse(&request, error),
         Err(error) => return rest::refuse(request, &error),

@@ -27,7 +27,7 @@ use trireme_store::{FastPath, flow_control};
 use super::{
     activity::Activity,
     authority::Lenient,
-    body::{Budget, Budgets, Paced},
+    body::{BodySender, Budget, Budgets, Paced, PortBudgets},
     coalescing_stream::coalesce,
     etcd::EtcdDirect,
     handover::Handover,
@@ -121,9 +121,11 @@ struct Shared {
     /// Fast path in front of the router.
     direct: Option<EtcdDirect>,
     http: auto::Builder<TokioExecutor>,
+    /// Settings for connections to the API port that have no client certificate.
+    http_without_certificate: auto::Builder<TokioExecutor>,
     bounds: Bounds,
     /// Bytes of unfinished messages on all connections.
-    unfinished: Arc<Budget>,
+    unfinished: Arc<PortBudgets>,
     shutdown: CancellationToken,
 }
 
@@ -227,9 +229,10 @@ impl BoundListener {
             router: router.with_state(()),
             allowed,
             direct,
-            http: http_builder(self.bounds.headers),
+            http: http_builder(self.bounds.headers, limits::STREAMS_MAX),
+            http_without_certificate: http_builder(self.bounds.headers, limits::STREAMS_WITHOUT_CERTIFICATE_MAX),
             bounds: self.bounds,
-            unfinished: Budget::new(self.bounds.port_bytes),
+            unfinished: PortBudgets::new(self.bounds.port_bytes),
             shutdown: shutdown.clone(),
         });
         let room = Arc::new(Semaphore::new(self.bounds.connections));
@@ -268,7 +271,7 @@ impl BoundListener {
     }
 }
 
-fn http_builder(headers: Duration) -> auto::Builder<TokioExecutor> {
+fn http_builder(headers: Duration, streams: u32) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -279,7 +282,7 @@ fn http_builder(headers: Duration) -> auto::Builder<TokioExecutor> {
     builder
         .http2()
         .timer(TokioTimer::new())
-        .max_concurrent_streams(limits::STREAMS_MAX)
+        .max_concurrent_streams(streams)
         .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
         .max_send_buf_size(limits::SEND_BUFFER_BYTES)
@@ -400,11 +403,28 @@ async fn serve_requests(
     let activity = Activity::default();
     let handover = Handover::new(closing.clone());
     let offered = handover.clone();
-    let budgets = Budgets([Budget::new(bounds.connection_bytes), shared.unfinished.clone()]);
+    let port = &shared.unfinished;
+    let own = match shared.allowed {
+        AllowedClients::Anyone => peer.identity().ok().and_then(|identity| port.of(identity)),
+        AllowedClients::ServersOnly | AllowedClients::EtcdClients => Some(Arc::clone(&port.trusted)),
+    };
+    // Without a certificate, each request chooses its limit of the port.
+    let (builder, unidentified) = if own.is_some() {
+        (&shared.http, None)
+    } else {
+        (&shared.http_without_certificate, Some(Arc::clone(port)))
+    };
+    let budgets = Budgets([
+        Budget::new(bounds.connection_bytes),
+        own.unwrap_or_else(|| Arc::clone(&port.trusted)),
+    ]);
     let requests = activity.clone();
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let open = requests.begin();
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
+        if let Some(port) = &unidentified {
+            head.extensions.insert(BodySender::new(Arc::clone(port), address.ip()));
+        }
         let body = Paced::new(body, &head, budgets.clone(), bounds.message);
         let request = Request::from_parts(head, body);
         let (router, direct, stalled) = (router.clone(), direct.clone(), on_stall.clone());
@@ -421,9 +441,7 @@ async fn serve_requests(
         }
     });
     let (stream, sender) = coalesce(stream);
-    let connection = shared
-        .http
-        .serve_connection_with_upgrades(TokioIo::new(stream), service);
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     let mut connection = Box::pin(connection);
     // Consensus traffic is never delayed.
     let several_open = || shared.allowed != AllowedClients::ServersOnly && activity.open() > 1;

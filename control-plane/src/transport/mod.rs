@@ -37,6 +37,7 @@ pub(crate) use audit::{Recorder, audited};
 pub(crate) use etcd::{EtcdCallers, EtcdDirect, etcd_router};
 pub(crate) use listener::{AllowedClients, BoundListener, ListenError};
 pub(crate) use metrics::{MetricsReaders, MetricsSource, StateMetricsSource, metrics_router, state_metrics_router};
+pub use page::cookie::KEY_PROTOCOL;
 pub(crate) use page::page_router;
 pub(crate) use profile::stop_profile;
 pub(crate) use recent_log::recent_log_router;

@@ -311,11 +311,16 @@ fn plain(path: &str) -> Result<PathBuf, ConfigProblem> {
 }
 
 fn add(files: &mut Files<'_>, path: &str, content: Vec<u8>, mode: Option<i32>) -> Result<(), ConfigProblem> {
-    files.budget.spend(content.len().max(FILE_MIN_BYTES))?;
+    let path = plain(path)?;
+    // Each directory on the way can be a new one.
+    let directories = path.components().count() - 1;
+    files
+        .budget
+        .spend(content.len().max(FILE_MIN_BYTES) + directories * FILE_MIN_BYTES)?;
     let mode = mode.unwrap_or(FILE_MODE_DEFAULT) & FILE_MODE_MASK;
     let mode = u32::try_from(mode).map_err(|_| ConfigProblem(format!("{mode} is not a file mode")))?;
     files.by_path.insert(
-        plain(path)?,
+        path,
         File {
             content,
             mode,
@@ -405,7 +410,8 @@ mod tests {
         let paths: Vec<String> = files.by_path.keys().map(|path| path.display().to_string()).collect();
         assert_eq!(paths, ["a", "b/c"]);
         assert!(plain(".").is_err() && plain("a/../b").is_err());
-        for _ in 2..crate::limits::VOLUME_FILES_MAX_BYTES / FILE_MIN_BYTES {
+        // Two files and one directory are counted.
+        for _ in 3..crate::limits::VOLUME_FILES_MAX_BYTES / FILE_MIN_BYTES {
             add(&mut files, "a", Vec::new(), None).unwrap();
         }
         let refused = add(&mut files, "a", Vec::new(), None).unwrap_err();

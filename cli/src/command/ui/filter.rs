@@ -1,15 +1,13 @@
 //! Classifies the requests that reach `ui`, and removes the headers that must not pass. Pure.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use trireme_control_plane::PAGE_KEY_PROTOCOL;
 
 /// Path at which the page signs in and out.
 const SESSION_PATH: &str = "/ui/local/session";
 
 /// Header that carries the code or the session secret. The page keeps the secret as its page key.
 const SECRET_HEADER: &str = "x-trireme-page";
-
-/// Beginning of the WebSocket subprotocol that carries the session secret. Browsers send no other header with a WebSocket.
-const SECRET_PROTOCOL: &str = "page-key.trireme.io.";
 
 /// Names of this machine. A site can make its own name resolve to a loopback address, but cannot take one of these.
 const HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
@@ -82,7 +80,7 @@ fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 
 /// Returns the code or session secret of a request.
 pub(super) fn secret(headers: &HeaderMap) -> Option<String> {
-    let offered = || protocols(headers).find_map(|offer| offer.strip_prefix(SECRET_PROTOCOL));
+    let offered = || protocols(headers).find_map(|offer| offer.strip_prefix(PAGE_KEY_PROTOCOL));
     text(headers, SECRET_HEADER).or_else(offered).map(str::to_owned)
 }
 
@@ -93,7 +91,7 @@ pub(super) fn clean_request(headers: &mut HeaderMap) {
     for name in removed {
         headers.remove(name);
     }
-    let others = protocols(headers).filter(|offer| !offer.starts_with(SECRET_PROTOCOL));
+    let others = protocols(headers).filter(|offer| !offer.starts_with(PAGE_KEY_PROTOCOL));
     let others = others.collect::<Vec<_>>().join(", ");
     headers.remove(header::SEC_WEBSOCKET_PROTOCOL);
     if let Ok(others) = HeaderValue::try_from(others)

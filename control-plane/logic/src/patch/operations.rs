@@ -3,7 +3,7 @@
 //! Repeated `copy` operations can double an object each time. So the total size of all copies and the depth of an
 //! inserted value are checked before each operation (invariant I9).
 
-use json_patch::{PatchErrorKind, PatchOperation};
+use json_patch::{CopyOperation, MoveOperation, PatchErrorKind, PatchOperation};
 use serde_json::Value;
 
 use super::PatchError;
@@ -41,9 +41,10 @@ fn bound(object: &Value, operation: &PatchOperation, copied_bytes: &mut usize) -
     let inserted = match operation {
         PatchOperation::Add(add) => Some(&add.value),
         PatchOperation::Replace(replace) => Some(&replace.value),
-        PatchOperation::Move(from) => object.pointer(from.from.as_str()),
-        PatchOperation::Copy(copy) => {
-            let source = object.pointer(copy.from.as_str());
+        // Measuring the depth reads the whole value, so a move to a deeper place counts as a copy.
+        PatchOperation::Move(moved) if moved.path.tokens().count() <= moved.from.tokens().count() => None,
+        PatchOperation::Move(MoveOperation { from, .. }) | PatchOperation::Copy(CopyOperation { from, .. }) => {
+            let source = object.pointer(from.as_str());
             *copied_bytes += source.map_or(0, json::value_size);
             if *copied_bytes > limits::PATCH_COPIED_BYTES {
                 return Err(PatchError::CopiesTooMuch);
@@ -150,5 +151,17 @@ mod tests {
         let flat = json!({"op": "copy", "from": "/a/0", "path": "/a/-"});
         let error = apply(&current, Value::Array(vec![flat; 4000])).expect_err("grows without end");
         assert!(matches!(error, PatchError::CopiesTooMuch), "{error}");
+    }
+
+    #[test]
+    fn only_moves_to_a_deeper_place_count_as_copies() {
+        let current = json!({"a": "x".repeat(limits::PATCH_COPIED_BYTES / 2), "b": {}});
+        let there_and_back = |place: &str| {
+            let there = json!({"op": "move", "from": "/a", "path": place});
+            let back = json!({"op": "move", "from": place, "path": "/a"});
+            apply(&current, json!([there, back, there, back]))
+        };
+        assert!(there_and_back("/c").is_ok());
+        assert!(matches!(there_and_back("/b/c"), Err(PatchError::CopiesTooMuch)));
     }
 }

@@ -10,7 +10,10 @@ use serde_json::{Map, Value};
 use trireme_proto::schema::MessageSchema;
 
 use super::PatchError;
-use crate::patch::schema_lookup::{FieldRule, ListRule, field_rule};
+use crate::{
+    json, limits,
+    patch::schema_lookup::{FieldRule, ListRule, field_rule},
+};
 
 /// Directive in an object or list item: `replace`, `delete` or `merge`.
 const DIRECTIVE: &str = "$patch";
@@ -34,10 +37,16 @@ enum Directive {
 /// Applies a patch to an object.
 pub(super) fn apply(schema: Schema, current: &Value, patch: &Fields) -> Result<Value, PatchError> {
     let current = current.as_object().cloned().unwrap_or_default();
-    merge_objects(schema, current, patch).map(Value::Object)
+    merge_objects(schema, current, patch, &mut 0).map(Value::Object)
 }
 
-fn merge_objects(schema: Schema, mut current: Fields, patch: &Fields) -> Result<Fields, PatchError> {
+/// Merges two objects. `reread` counts the bytes for [`limits::PATCH_REREAD_BYTES`].
+fn merge_objects(
+    schema: Schema,
+    mut current: Fields,
+    patch: &Fields,
+    reread: &mut usize,
+) -> Result<Fields, PatchError> {
     match directive(patch)? {
         Directive::Merge => {}
         Directive::Replace => return Ok(without_directives(patch)),
@@ -45,7 +54,7 @@ fn merge_objects(schema: Schema, mut current: Fields, patch: &Fields) -> Result<
     }
     retain_keys(&mut current, patch)?;
     for name in list_fields_with_directives(patch) {
-        if let Some(merged) = merge_directed_list(schema, current.remove(name), patch, name)? {
+        if let Some(merged) = merge_directed_list(schema, current.remove(name), patch, name, reread)? {
             current.insert(name.to_owned(), merged);
         }
     }
@@ -59,7 +68,7 @@ fn merge_objects(schema: Schema, mut current: Fields, patch: &Fields) -> Result<
             current.remove(name);
             continue;
         }
-        let merged = merge_values(&field_rule(schema, name), current.remove(name), value)?;
+        let merged = merge_values(&field_rule(schema, name), current.remove(name), value, reread)?;
         current.insert(name.clone(), merged);
     }
     Ok(current)
@@ -67,14 +76,19 @@ fn merge_objects(schema: Schema, mut current: Fields, patch: &Fields) -> Result<
 
 /// Merges two values. If the object has no value of this type, the patch is merged into an empty one, so that applying
 /// it again has no effect.
-fn merge_values(rule: &FieldRule, current: Option<Value>, patch: &Value) -> Result<Value, PatchError> {
+fn merge_values(
+    rule: &FieldRule,
+    current: Option<Value>,
+    patch: &Value,
+    reread: &mut usize,
+) -> Result<Value, PatchError> {
     match patch {
         Value::Object(patch) => {
             let current = match current {
                 Some(Value::Object(current)) if !rule.replace => current,
                 _ => Fields::new(),
             };
-            merge_objects(rule.message, current, patch).map(Value::Object)
+            merge_objects(rule.message, current, patch, reread).map(Value::Object)
         }
         Value::Array(patch) => match &rule.list {
             ListRule::Replace => Ok(replacement(patch)),
@@ -83,7 +97,7 @@ fn merge_values(rule: &FieldRule, current: Option<Value>, patch: &Value) -> Resu
                     Some(Value::Array(current)) => current,
                     _ => Vec::new(),
                 };
-                merge_lists(rule, current, patch, None)
+                merge_lists(rule, current, patch, None, reread)
             }
         },
         scalar => Ok(scalar.clone()),
@@ -108,6 +122,7 @@ fn merge_directed_list(
     current: Option<Value>,
     patch: &Fields,
     name: &str,
+    reread: &mut usize,
 ) -> Result<Option<Value>, PatchError> {
     let rule = field_rule(schema, name);
     let deleted = list_at(patch, &format!("{DELETE_FROM_LIST}{name}"))?;
@@ -126,7 +141,9 @@ fn merge_directed_list(
         (_, Some(Value::Null)) => Value::Array(Vec::new()),
         (ListRule::Replace, Some(_)) => replacement(items),
         (ListRule::Replace, None) => Value::Array(current),
-        (ListRule::Set | ListRule::ByKey { .. }, _) => merge_lists(&rule, current, items, order.map(Vec::as_slice))?,
+        (ListRule::Set | ListRule::ByKey { .. }, _) => {
+            merge_lists(&rule, current, items, order.map(Vec::as_slice), reread)?
+        }
     };
     Ok(Some(merged))
 }
@@ -138,6 +155,7 @@ fn merge_lists(
     current: Vec<Value>,
     patch: &[Value],
     order: Option<&[Value]>,
+    reread: &mut usize,
 ) -> Result<Value, PatchError> {
     let key = |item: &Value| item_key(rule, item);
     let mut items = keyed(current, &key)?;
@@ -170,13 +188,20 @@ fn merge_lists(
     }
     for (key, item) in &kept {
         let of_key = places.entry(key.clone()).or_default();
+        if of_key.len() > 1 || of_key.iter().any(|place| changed.contains(place)) {
+            let sizes = of_key.iter().map(|place| json::value_size(&items[*place].1));
+            *reread += sizes.sum::<usize>();
+            if *reread > limits::PATCH_REREAD_BYTES {
+                return Err(malformed(format_args!("too many items of a list have the key {key}")));
+            }
+        }
         let place = place_for(rule, item, of_key, &items, &changed).unwrap_or_else(|| {
             items.push((key.clone(), Value::Null));
             of_key.push(items.len() - 1);
             items.len() - 1
         });
         let present = std::mem::take(&mut items[place].1);
-        items[place].1 = merge_items(rule, present, item)?;
+        items[place].1 = merge_items(rule, present, item, reread)?;
         changed.insert(place);
     }
 
@@ -219,14 +244,14 @@ fn place_for(
 }
 
 /// Merges one list item.
-fn merge_items(rule: &FieldRule, current: Value, patch: &Value) -> Result<Value, PatchError> {
+fn merge_items(rule: &FieldRule, current: Value, patch: &Value, reread: &mut usize) -> Result<Value, PatchError> {
     match patch {
         Value::Object(patch) => {
             let current = match current {
                 Value::Object(current) => current,
                 _ => Fields::new(),
             };
-            merge_objects(rule.message, current, patch).map(Value::Object)
+            merge_objects(rule.message, current, patch, reread).map(Value::Object)
         }
         scalar => Ok(scalar.clone()),
     }

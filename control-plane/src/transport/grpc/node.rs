@@ -24,7 +24,7 @@ use trireme_proto::{
         core::v1::{Node, PodStatus},
         storage::v1::CsiNode,
     },
-    release,
+    release, schema,
     v1::{
         AssignedKind, AssignedObject, AssignmentsMessage, AssignmentsRequest, CreatePodTokenRequest,
         CreatePodTokenResponse, Heartbeat, Hello, NetworkMessage, NetworkRequest, PodStatusReport, ReportStatusRequest,
@@ -32,6 +32,7 @@ use trireme_proto::{
         node_agent_server::NodeAgent, report_status_response::Outcome, session_request, session_response,
         stream_frame::Frame,
     },
+    wire::check_messages,
 };
 use trireme_store::kv::Kv;
 
@@ -293,6 +294,17 @@ impl NodeAgent for NodeAgentService {
 impl NodeAgentService {
     /// Stores the node that an agent reports. Returns the uid of its object, once this server's world contains it.
     async fn register(&self, permit: &Permit, hello: &Hello) -> Result<String, ApiError> {
+        let reported = [
+            ("", "Node", &hello.node),
+            ("storage.k8s.io", "CSINode", &hello.csi_node),
+        ];
+        for (group, kind, bytes) in reported {
+            if let Some(Err(error)) = schema::kind(group, "v1", kind).map(|schema| check_messages(schema, bytes)) {
+                return Err(ApiError::bad_request(format!(
+                    "the {kind} in `hello` does not decode: {error}"
+                )));
+            }
+        }
         let mut node = Node::decode(hello.node.clone())
             .map_err(|error| ApiError::bad_request(format!("the node in `hello` does not decode: {error}")))?;
         let name = permit.require_node()?;
@@ -442,7 +454,7 @@ impl NodeAgentService {
     }
 
     async fn store_report(&self, permit: &Permit, report: PodStatusReport) -> Result<Outcome, ApiError> {
-        let status = PodStatus::decode(report.status).map_err(|error| {
+        let status = decode_status(report.status).map_err(|error| {
             ApiError::bad_request(format!("the status of pod {} does not decode: {error}", report.name))
         })?;
         let outcome = self
@@ -462,6 +474,25 @@ impl NodeAgentService {
             ReportOutcome::Stale => Outcome::Stale,
         })
     }
+}
+
+/// The first field of a [`PodStatus`].
+#[derive(Clone, PartialEq, Message)]
+struct OnlyPhase {
+    #[prost(string, tag = "1")]
+    phase: String,
+}
+
+/// Decodes the status of a pod. One with more messages than an object can have would fill the memory, and keeps only its phase.
+fn decode_status(bytes: Bytes) -> Result<PodStatus, prost::DecodeError> {
+    let of_status = schema::kind("", "v1", "Pod").and_then(|pod| pod.field("status")?.message());
+    if of_status.is_none_or(|of_status| check_messages(of_status, &bytes).is_ok()) {
+        return PodStatus::decode(bytes);
+    }
+    Ok(PodStatus {
+        phase: OnlyPhase::decode(bytes)?.phase,
+        ..PodStatus::default()
+    })
 }
 
 /// Returns true if the node does not exist. A node that cannot be decoded exists.
@@ -662,5 +693,18 @@ mod tests {
         let forwarded = forward_log(futures::stream::pending(), &user);
         let ended = tokio::time::timeout(NODE_HEARTBEAT_PERIOD, forwarded).await;
         assert!(matches!(ended, Ok(Ok(()))));
+    }
+
+    #[test]
+    fn a_status_with_too_many_messages_keeps_its_phase() {
+        let mut status = PodStatus {
+            phase: "Running".to_owned(),
+            ..PodStatus::default()
+        };
+        for (count, kept) in [(2, 2), (trireme_proto::limits::MESSAGES_MAX, 0)] {
+            status.conditions.resize_with(count, Default::default);
+            let decoded = decode_status(status.encode_to_vec().into()).expect("valid");
+            assert_eq!((decoded.phase.as_str(), decoded.conditions.len()), ("Running", kept));
+        }
     }
 }

@@ -17,8 +17,8 @@ use crate::{
 /// Start of the cookies' names, which end with their number.
 const NAME: &str = "__Host-trireme-";
 const KEY_HEADER: HeaderName = HeaderName::from_static("x-trireme-page");
-/// Start of the WebSocket subprotocol with the key.
-pub(in crate::transport) const KEY_PROTOCOL: &str = "page-key.trireme.io.";
+/// Start of the WebSocket subprotocol with the page's key. Browsers send no other header with a WebSocket.
+pub const KEY_PROTOCOL: &str = "page-key.trireme.io.";
 
 /// Key of one browser's session.
 pub(super) struct PageKey(LessSafeKey);
@@ -175,5 +175,11 @@ mod tests {
         remove(&mut headers);
         assert_eq!(headers.len(), 1);
         assert_eq!(headers[header::COOKIE].as_bytes(), b"other=\xff");
+    }
+
+    #[test]
+    fn the_page_has_the_same_subprotocol() {
+        let page = include_str!("../../../page/src/api/protocol.ts");
+        assert!(page.contains(&format!("KEY_PROTOCOL = '{KEY_PROTOCOL}';")));
     }
 }

@@ -1,11 +1,16 @@
 //! Serves the files of the web page, which `build.rs` has compressed. They are the same for everyone, and need no credentials.
 
-use std::io::Read as _;
+use std::{
+    collections::BTreeMap,
+    io::Read as _,
+    sync::{Mutex, PoisonError},
+};
 
 use axum::{
     body::Body,
     response::{IntoResponse, Response},
 };
+use bytes::Bytes;
 use flate2::read::GzDecoder;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 
@@ -65,11 +70,24 @@ fn file(files: Files, path: &str, is_gzip: bool) -> Response {
     if is_gzip {
         return (headers, [(header::CONTENT_ENCODING, "gzip")], Body::from(*compressed)).into_response();
     }
-    let mut plain = Vec::new();
-    match GzDecoder::new(*compressed).read_to_end(&mut plain) {
-        Ok(_) => (headers, Body::from(plain)).into_response(),
-        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    match unpacked(compressed) {
+        Some(plain) => (headers, Body::from(plain)).into_response(),
+        None => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
+}
+
+/// Returns the content of a file. All responses share it, because a stranger can leave thousands of them unread.
+fn unpacked(compressed: &'static [u8]) -> Option<Bytes> {
+    static UNPACKED: Mutex<BTreeMap<&[u8], Bytes>> = Mutex::new(BTreeMap::new());
+    let mut known = UNPACKED.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(plain) = known.get(compressed) {
+        return Some(plain.clone());
+    }
+    let mut plain = Vec::new();
+    GzDecoder::new(compressed).read_to_end(&mut plain).ok()?;
+    let plain = Bytes::from(plain);
+    known.insert(compressed, plain.clone());
+    Some(plain)
 }
 
 fn media_type(name: &str) -> &'static str {
@@ -119,5 +137,11 @@ mod tests {
             StatusCode::NOT_FOUND
         );
         assert_eq!(body(file(&[], "/ui/", true)).await, NO_PAGE.as_bytes());
+    }
+
+    #[test]
+    fn a_file_is_unpacked_once() {
+        let (first, second) = (unpacked(A).expect("valid"), unpacked(A).expect("valid"));
+        assert_eq!(first.as_ptr(), second.as_ptr());
     }
 }

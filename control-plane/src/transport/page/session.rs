@@ -53,12 +53,7 @@ pub(super) async fn sign_in(State(sessions): State<Arc<Sessions>>, request: Requ
     let (parts, mut body) = request.into_parts();
     let signed_in = async {
         let key = require_page(&parts)?;
-        let sent = rest::read_body(&mut body).await?;
-        if sent.len() > SIGN_IN_MAX_BYTES {
-            return Err(ApiError::too_large(format!(
-                "the body has more than {SIGN_IN_MAX_BYTES} bytes; send only the token"
-            )));
-        }
+        let sent = rest::read_body(&mut body, SIGN_IN_MAX_BYTES).await?;
         let sent = serde_json::from_slice::<SignIn>(&sent)
             .map_err(|_| ApiError::bad_request("the body has neither a token nor the code of an issuer"))?;
         sessions.sign_in(&parts, &key, sent).await

@@ -22,12 +22,25 @@ pub(super) struct Document {
 ///
 /// # Errors
 /// `RequestEntityTooLarge`; `RequestTimeout` and `TooManyRequests` from the listener, which limits time and size.
-pub(in crate::transport) async fn read(body: &mut Body) -> Result<Bytes, ApiError> {
-    let limited = Limited::new(body, limits::REQUEST_MAX_BYTES);
-    match limited.collect().await {
-        Ok(collected) => Ok(collected.to_bytes()),
-        Err(error) => Err(refused(&*error)),
+pub(super) async fn read(body: &mut Body) -> Result<Bytes, ApiError> {
+    read_within(body, limits::REQUEST_MAX_BYTES).await
+}
+
+/// Reads a whole body of at most `limit` bytes.
+///
+/// # Errors
+/// As [`read`].
+pub(in crate::transport) async fn read_within(body: &mut Body, limit: usize) -> Result<Bytes, ApiError> {
+    let mut limited = Limited::new(body, limit);
+    // A frame of one byte that is kept holds a whole buffer of the connection.
+    let mut whole: Vec<u8> = Vec::new();
+    while let Some(frame) = limited.frame().await {
+        let frame = frame.map_err(|error| refused(&*error, limit))?;
+        if let Some(data) = frame.data_ref() {
+            whole.extend_from_slice(data);
+        }
     }
+    Ok(Bytes::from(whole))
 }
 
 /// Reads and drops the rest of a body after its request was answered, in the background.
@@ -44,11 +57,10 @@ pub(super) fn discard(body: Body) {
     }));
 }
 
-fn refused(error: &(dyn std::error::Error + 'static)) -> ApiError {
+fn refused(error: &(dyn std::error::Error + 'static), limit: usize) -> ApiError {
     let mut cause = Some(error);
     while let Some(error) = cause {
         if error.is::<LengthLimitError>() {
-            let limit = limits::REQUEST_MAX_BYTES;
             return ApiError::too_large(format!("Request entity too large: limit is {limit}"));
         }
         if let Some(status) = error.downcast_ref::<tonic::Status>() {

@@ -43,7 +43,7 @@ use self::{
 };
 pub(super) use self::{
     answer::{accepts_gzip, failure},
-    body::read as read_body,
+    body::read_within as read_body,
     health::{Probe, failing_probe, probe},
     path::ProxiedPath,
     proxy::{api_server_for, pass_to_api_server},

@@ -54,6 +54,7 @@ pub(super) async fn pieces(
     options: &WatchOptions,
     form: Form,
 ) -> Result<Pieces, ApiError> {
+    let ticket = registry.watch_ticket(permit.identity())?;
     let watch = match begin(registry, permit, selection, options).await {
         Ok(watch) => watch,
         Err(error) if error.reason() == Reason::Expired => {
@@ -81,7 +82,7 @@ pub(super) async fn pieces(
         let piece = watching.next().await?;
         Some((piece, watching))
     });
-    Ok(pieces.boxed())
+    Ok(ticket.count(pieces.boxed()))
 }
 
 async fn begin(

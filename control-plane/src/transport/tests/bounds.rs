@@ -269,6 +269,31 @@ async fn what_is_unfinished_is_bounded_by_connection_and_by_port() {
 }
 
 #[tokio::test]
+async fn the_body_of_a_stranger_is_limited_and_arrives_in_time() {
+    let check = || {
+        let mut request = unfinished(Bytes::new());
+        *request.uri_mut() = http::Uri::from_static("/grpc.health.v1.Health/Check");
+        request
+    };
+    let bounds = Bounds {
+        message: SHORT,
+        ..Bounds::default()
+    };
+    let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
+    let stranger = channel(&server.client(None)).await;
+    assert_eq!(status_of(&stranger, check()).await, Code::DeadlineExceeded);
+    // The limit of all strangers is smaller than one request here.
+    let bounds = Bounds {
+        port_bytes: crate::limits::STRANGER_HEAD_BYTES,
+        ..Bounds::default()
+    };
+    let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
+    let stranger = channel(&server.client(None)).await;
+    assert_eq!(status_of(&stranger, check()).await, Code::ResourceExhausted);
+    served(&server.admin()).await;
+}
+
+#[tokio::test]
 async fn an_expired_certificate_opens_no_port() {
     for admits in [AllowedClients::Anyone, AllowedClients::ServersOnly] {
         let server = TestServer::start_for(admits).await;

@@ -381,3 +381,14 @@ fn long_lists_merge_in_reasonable_time() {
     .expect("applies");
     assert_eq!(patched["containers"].as_array().map(Vec::len), Some(20_000));
 }
+
+#[test]
+fn items_with_the_same_key_cost_a_bounded_amount() {
+    let ports = (0..3_000).map(|number| json!({"containerPort": 1, "protocol": number.to_string()}));
+    let ports: Value = ports.collect();
+    let patch = json!({"containers": [{"name": "a", "ports": ports}]});
+    fails(json!({}), patch, "too many items of a list have the key 1");
+    let large = json!({"containers": [{"name": "a", "image": "x".repeat(1 << 20)}]});
+    let patch = json!({"containers": vec![json!({"name": "a"}); 100]});
+    fails(large, patch, "too many items of a list have the key \"a\"");
+}

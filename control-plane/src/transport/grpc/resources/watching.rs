@@ -43,6 +43,7 @@ pub(super) async fn watch(
         start: request.resource_version,
         bookmarks: request.allow_bookmarks,
     };
+    let ticket = registry.watch_ticket(permit.identity())?;
     let _seat = registry.acquire_seat(permit, 0).await?;
     let watch = registry.watch(permit, info.ops(), wanted).await?;
     // Boxed, because the state moves with every event.
@@ -60,7 +61,7 @@ pub(super) async fn watch(
             Err(error) => Some((Err(Status::from(error)), None)),
         }
     });
-    Ok(stream.boxed())
+    Ok(ticket.count(stream.boxed()))
 }
 
 impl Watching {
