@@ -13,6 +13,7 @@ mod stream;
 mod summary;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod why;
 
 use std::{
@@ -21,17 +22,14 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    sync::{Semaphore, watch},
-    time::{Instant, timeout},
-};
+use tokio::{sync::watch, time::Instant};
 
+use self::turns::{FairQueue, tenant_of};
 pub use self::why::{ConnectionExplainer, ConnectionOutcome, ConnectionPath, PathEndpoint};
 pub(crate) use self::{frames::StreamQuery, why::ConnectionQuery};
 use crate::{
     auth::Viewer,
     handlers::cluster::ClusterService,
-    limits::PAGE_WAIT_MAX,
     nodes::ResourceMetrics,
     registry::{RecentChanges, Registry, world_cache::WorldCache},
     status::ApiError,
@@ -50,10 +48,10 @@ pub(crate) struct PageService {
     is_current: IsCurrent,
     explain_connection: Option<ConnectionExplainer>,
     /// Lets one frame be computed at a time.
-    frame_turn: Arc<Semaphore>,
+    frame_turn: FairQueue,
     /// Lets one explanation be computed at a time. It can take as long as a pass of the scheduler.
-    explanation_turn: Arc<Semaphore>,
-    /// Number of open streams of each user.
+    explanation_turn: FairQueue,
+    /// Number of open streams of each tenant.
     streams: Mutex<BTreeMap<String, usize>>,
     /// The last status of the servers, and its time. All streams share it.
     status: tokio::sync::Mutex<Option<(Instant, serde_json::Value)>>,
@@ -78,8 +76,8 @@ impl PageService {
             metrics,
             is_current,
             explain_connection,
-            frame_turn: Arc::new(Semaphore::new(1)),
-            explanation_turn: Arc::new(Semaphore::new(1)),
+            frame_turn: FairQueue::new(),
+            explanation_turn: FairQueue::new(),
             streams: Mutex::default(),
             status: tokio::sync::Mutex::default(),
             usage: watch::Sender::default(),
@@ -94,18 +92,18 @@ impl PageService {
     /// Runs `work` on a blocking thread, in its turn and with a seat of the bulk level. Returns the time that it took, too.
     async fn compute<T: Send + 'static>(
         &self,
-        turn: &Arc<Semaphore>,
+        queue: &FairQueue,
         viewer: &Viewer,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<(T, Duration), ApiError> {
-        let Ok(Ok(turn)) = timeout(PAGE_WAIT_MAX, turn.clone().acquire_owned()).await else {
-            let message = "too many requests: this server computes other views; retry in a moment";
-            return Err(ApiError::too_many_requests(message, PAGE_WAIT_MAX));
-        };
+        let tenant = tenant_of(viewer.identity().user(), viewer.sees_servers());
+        let own = queue.pass_own(&tenant).await?;
+        // A tenant whose own lists delay its seat must not hold the shared turn meanwhile.
         let seat = self.registry.acquire_bulk_seat(viewer.flow()).await?;
+        let shared = queue.pass_shared().await?;
         let done = tokio::task::spawn_blocking(move || {
             // The work goes on if the client leaves.
-            let _held = (turn, seat);
+            let _held = (shared, seat, own);
             let began = Instant::now();
             (work(), began.elapsed())
         });

@@ -24,6 +24,7 @@ use super::{
     PageService,
     frames::{Frame, Frames, StreamQuery, empty_frame},
     snapshot::Outlook,
+    turns::tenant_of,
 };
 use crate::{
     auth::{PermissionEnd, Viewer},
@@ -41,6 +42,7 @@ const EMPTY_FRAME_FIELDS: usize = 2;
 struct OpenStream {
     page: Arc<PageService>,
     viewer: Viewer,
+    tenant: String,
 }
 
 impl PageService {
@@ -56,13 +58,14 @@ impl PageService {
         // A client may use what was just granted.
         let revision = self.registry.applied_revision();
         viewer.identity().authorizer().reach(revision).await;
-        let user = viewer.identity().user();
         // An administrator who signs in with a token has the role of a user.
         let is_admin = viewer.sees_servers();
-        admit(&mut self.open_streams(), user, is_admin)?;
+        let tenant = tenant_of(viewer.identity().user(), is_admin);
+        admit(&mut self.open_streams(), &tenant, is_admin)?;
         let open = OpenStream {
             page: self.clone(),
             viewer,
+            tenant,
         };
         let (end, has_overview) = (open.permission_end(&query), query.overview);
         let frames = Frames::new(open.viewer.clone(), query);
@@ -123,9 +126,9 @@ impl OpenStream {
         revisions.mark_changed();
         let mut cost_before = Duration::ZERO;
         loop {
-            let streams = self.page.open_streams().values().sum();
+            let parts = budget_parts(&self.page.open_streams(), &self.tenant);
             // One frame can seem costly because its thread had to wait for a processor.
-            sleep(pause(cost.min(cost_before), streams)).await;
+            sleep(pause(cost.min(cost_before), parts)).await;
             cost_before = cost;
             tokio::select! {
                 _ = revisions.changed() => {}
@@ -188,29 +191,34 @@ impl OpenStream {
 impl Drop for OpenStream {
     fn drop(&mut self) {
         let mut streams = self.page.open_streams();
-        if let Some(count) = streams.get_mut(self.viewer.identity().user()) {
+        if let Some(count) = streams.get_mut(&self.tenant) {
             *count -= 1;
         }
         streams.retain(|_, count| *count > 0);
     }
 }
 
-/// Counts a new stream of a user. Other users cannot lock an administrator out.
-pub(super) fn admit(streams: &mut BTreeMap<String, usize>, user: &str, is_admin: bool) -> Result<(), ApiError> {
-    let message = if streams.get(user).is_some_and(|own| *own >= PAGE_STREAMS_PER_USER_MAX) {
-        format!("too many requests: User {user:?} has {PAGE_STREAMS_PER_USER_MAX} open views; close a tab")
+/// Counts a new stream of a tenant. Other tenants cannot lock an administrator out.
+pub(super) fn admit(streams: &mut BTreeMap<String, usize>, tenant: &str, is_admin: bool) -> Result<(), ApiError> {
+    let message = if streams.get(tenant).is_some_and(|own| *own >= PAGE_STREAMS_PER_USER_MAX) {
+        format!("too many requests: {tenant:?} has {PAGE_STREAMS_PER_USER_MAX} open views; close a tab")
     } else if !is_admin && streams.values().sum::<usize>() >= PAGE_STREAMS_MAX {
         format!("too many requests: this server has {PAGE_STREAMS_MAX} open views; try another server")
     } else {
-        *streams.entry(user.to_owned()).or_default() += 1;
+        *streams.entry(tenant.to_owned()).or_default() += 1;
         return Ok(());
     };
     Err(ApiError::too_many_requests(message, PAGE_WAIT_MAX))
 }
 
-/// Returns the pause after a frame that took `cost`. The open streams share one budget.
-pub(super) fn pause(cost: Duration, streams: usize) -> Duration {
-    let factor = PAGE_PAUSE_FACTOR.saturating_mul(u32::try_from(streams).unwrap_or(u32::MAX));
+/// Returns the divisor of the budget for one stream of a tenant. Tenants get equal shares, and a tenant's streams divide its share.
+pub(super) fn budget_parts(streams: &BTreeMap<String, usize>, tenant: &str) -> usize {
+    streams.len() * streams.get(tenant).copied().unwrap_or(1)
+}
+
+/// Returns the pause after a frame that took `cost`, for a stream that has one of `parts` parts of the budget.
+pub(super) fn pause(cost: Duration, parts: usize) -> Duration {
+    let factor = PAGE_PAUSE_FACTOR.saturating_mul(u32::try_from(parts).unwrap_or(u32::MAX));
     cost.saturating_mul(factor).clamp(PAGE_PAUSE_MIN, PAGE_PAUSE_MAX)
 }
 

@@ -25,7 +25,7 @@ use super::{
     overview::{found, overview},
     servers::described,
     snapshot::Snapshot,
-    stream::{admit, pause},
+    stream::{admit, budget_parts, pause},
     summary::summary,
     *,
 };
@@ -282,4 +282,13 @@ fn streams_share_one_budget() {
     assert_eq!(pause(Duration::ZERO, 1), PAGE_PAUSE_MIN);
     assert_eq!(pause(cost, 3), cost * PAGE_PAUSE_FACTOR * 3);
     assert_eq!(pause(cost, PAGE_STREAMS_MAX), PAGE_PAUSE_MAX);
+}
+
+#[test]
+fn more_streams_of_a_tenant_slow_only_its_own() {
+    for count in [1, PAGE_STREAMS_PER_USER_MAX] {
+        let streams = BTreeMap::from([("ann".to_owned(), count), ("bob".to_owned(), 1)]);
+        assert_eq!(budget_parts(&streams, "ann"), 2 * count);
+        assert_eq!(budget_parts(&streams, "bob"), 2);
+    }
 }
