@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use futures::future::{join_all, select_ok};
+use futures::future::join_all;
 use tokio::time::sleep;
 use trireme_logic::{
     controller::{EventRecord, EventType, Write},
@@ -56,7 +56,26 @@ async fn check(context: &LoopContext, api: &AggregatedApi) -> Option<(&'static s
     if let Some(obstacle) = context.world.read(|world| obstacle(world, api)) {
         return Some(obstacle);
     }
-    let asked = (0..AGGREGATED_CHECKS).map(|_| Box::pin(context.aggregated.own_document(api)));
-    let why = select_ok(asked).await.err()?;
+    let asked = (0..AGGREGATED_CHECKS).map(|_| context.aggregated.own_document(api));
+    // Every request runs to its end: a server logs an error for each one that is cancelled.
+    let why = failure_of_all(join_all(asked).await)?;
     Some(("FailedDiscoveryCheck", why))
+}
+
+/// Returns the last failure, unless a request has succeeded.
+fn failure_of_all<T>(results: Vec<Result<T, String>>) -> Option<String> {
+    let failures: Option<Vec<String>> = results.into_iter().map(Result::err).collect();
+    failures?.pop()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_response_is_enough() {
+        let failed = |why: &str| Err::<(), String>(why.to_owned());
+        assert_eq!(failure_of_all(vec![failed("a"), Ok(()), failed("b")]), None);
+        assert_eq!(failure_of_all(vec![failed("a"), failed("b")]).as_deref(), Some("b"));
+    }
 }

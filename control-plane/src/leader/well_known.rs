@@ -1,6 +1,11 @@
 //! Keeps the services that every cluster has, and lists the API servers that answer as endpoints of `kubernetes`.
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -9,18 +14,56 @@ use trireme_proto::v1::ServerStatusRequest;
 
 use super::{LoopContext, writes::carry_out};
 use crate::{
-    limits::{API_SERVERS_PERIOD, SERVER_STATUS_TIMEOUT},
+    limits::{API_SERVER_MISSED_CALLS, API_SERVERS_PERIOD, SERVER_STATUS_TIMEOUT},
     peers::{ServerPeers, StatusSource},
 };
+
+/// Result of one status call.
+#[derive(Debug, Clone, Copy)]
+enum Reply {
+    Serving,
+    Quarantined,
+    Missed,
+}
+
+/// Number of status calls in a row that each server has missed.
+#[derive(Default)]
+struct MissedCalls(BTreeMap<SocketAddr, u32>);
+
+impl MissedCalls {
+    /// Records one round of calls, and returns the servers to list. A silent server stays for a few rounds, but is never added.
+    fn record(&mut self, replies: &[(SocketAddr, Reply)], listed: &BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
+        let before = std::mem::take(&mut self.0);
+        let mut servers = BTreeSet::new();
+        for &(server, reply) in replies {
+            let is_wanted = match reply {
+                Reply::Serving => true,
+                Reply::Quarantined => false,
+                Reply::Missed => {
+                    let missed = before.get(&server).copied().unwrap_or(0).saturating_add(1);
+                    self.0.insert(server, missed);
+                    missed < API_SERVER_MISSED_CALLS && listed.contains(&server)
+                }
+            };
+            if is_wanted {
+                servers.insert(server);
+            }
+        }
+        servers
+    }
+}
 
 /// Runs while this server leads.
 pub(super) async fn run(context: Arc<LoopContext>) {
     let permit = context.permit("api-endpoints");
     let mut rounds = interval(API_SERVERS_PERIOD);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut missed = MissedCalls::default();
     loop {
         rounds.tick().await;
-        let servers = answering(&context.peers).await;
+        let replies = call_all(&context.peers).await;
+        let listed = context.world.read(well_known::listed_servers);
+        let servers = missed.record(&replies, &listed);
         let writes = context.world.read(|world| {
             if !well_known::can_begin(world, context.now()) {
                 return Vec::new();
@@ -40,21 +83,61 @@ pub(super) async fn run(context: Arc<LoopContext>) {
     }
 }
 
-/// The addresses of the servers that answer now, this one included.
-async fn answering(peers: &ServerPeers) -> BTreeSet<SocketAddr> {
+/// Asks the other servers for their status. This server counts as serving.
+async fn call_all(peers: &ServerPeers) -> Vec<(SocketAddr, Reply)> {
     let mut asked: FuturesUnordered<_> = peers
         .others()
         .into_iter()
         .map(|member| async move {
             let asked = peers.status_of(&member, ServerStatusRequest::default());
             let answer = timeout(SERVER_STATUS_TIMEOUT, asked).await;
-            matches!(answer, Ok(Ok(status)) if status.quarantine.is_empty()).then_some(member.api_address)
+            let reply = match answer {
+                Ok(Ok(status)) if status.quarantine.is_empty() => Reply::Serving,
+                Ok(Ok(_)) => Reply::Quarantined,
+                _ => Reply::Missed,
+            };
+            (member.api_address, reply)
         })
         .collect();
-    let mut addresses: Vec<String> = peers.own_address().into_iter().collect();
-    while let Some(address) = asked.next().await {
-        addresses.extend(address);
+    let mut replies: Vec<(String, Reply)> = Vec::new();
+    replies.extend(peers.own_address().map(|address| (address, Reply::Serving)));
+    while let Some(reply) = asked.next().await {
+        replies.push(reply);
     }
     // A server may be known by a host name, which slices cannot hold.
-    addresses.iter().filter_map(|address| address.parse().ok()).collect()
+    let parsed = |(address, reply): (String, Reply)| Some((address.parse::<SocketAddr>().ok()?, reply));
+    replies.into_iter().filter_map(parsed).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_leaves_after_several_missed_calls_in_a_row() {
+        let server = SocketAddr::from(([10, 0, 0, 1], 6443));
+        let (mut missed, mut listed) = (MissedCalls::default(), BTreeSet::new());
+        let mut is_listed_after = |reply: Reply| {
+            listed = missed.record(&[(server, reply)], &listed);
+            listed.contains(&server)
+        };
+        assert!(!is_listed_after(Reply::Missed), "it has never answered");
+        for _ in 0..2 {
+            assert!(is_listed_after(Reply::Serving));
+            for _ in 1..API_SERVER_MISSED_CALLS {
+                assert!(is_listed_after(Reply::Missed));
+            }
+        }
+        assert!(!is_listed_after(Reply::Missed));
+        assert!(is_listed_after(Reply::Serving));
+        assert!(!is_listed_after(Reply::Quarantined));
+        assert!(!is_listed_after(Reply::Missed));
+    }
+
+    #[test]
+    fn a_new_leader_keeps_a_silent_server_but_no_removed_one() {
+        let [silent, removed] = [1_u8, 2].map(|host| SocketAddr::from(([10, 0, 0, host], 6443)));
+        let servers = MissedCalls::default().record(&[(silent, Reply::Missed)], &BTreeSet::from([silent, removed]));
+        assert_eq!(servers, BTreeSet::from([silent]));
+    }
 }

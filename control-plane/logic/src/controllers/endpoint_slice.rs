@@ -16,12 +16,13 @@ use trireme_proto::api::{
 };
 
 use crate::{
-    controller::{Context, Controller, Outcome},
+    controller::{Context, Controller, EventRecord, EventType, Outcome},
     facts::{
         endpoint_slices::{MANAGED_BY, SERVICE_NAME},
         owners, pods, selectors,
     },
     kind::metadata_of,
+    network::truncated_at,
     object::ObjectKey,
     world::{Change, World},
 };
@@ -69,16 +70,23 @@ impl Controller for EndpointSliceController {
     }
 
     fn reconcile(&self, world: &World, key: &ObjectKey, context: &Context) -> Outcome {
-        let Some(service) = world.get::<Service>(key).filter(|service| is_ours(service)) else {
+        let Some(service) = world.get::<Service>(key) else {
             return Outcome::default();
         };
         if owners::is_terminating(service) || world.is_namespace_closed(&key.namespace) {
             return Outcome::default();
         }
+        // The limit holds for the slices of users, too.
+        let mut events: Vec<EventRecord> = limit_warning(world, service).into_iter().collect();
+        if !is_ours(service) {
+            return Outcome {
+                events,
+                ..Outcome::default()
+            };
+        }
         let mut wanted = endpoints::wanted(world, service);
-        let mut events = Vec::new();
         if topology::is_automatic(service) {
-            events = topology::set_hints(world, service, &mut wanted);
+            events.extend(topology::set_hints(world, service, &mut wanted));
         }
         let labels = [(SERVICE_NAME, &*key.name), (MANAGED_BY, MANAGER)];
         let mut existing = world.with_labels::<EndpointSlice>(&key.namespace, &labels);
@@ -90,6 +98,21 @@ impl Controller for EndpointSliceController {
             ..Outcome::default()
         }
     }
+}
+
+/// Returns an event if nodes get only a part of a Service's endpoints.
+fn limit_warning(world: &World, service: &Service) -> Option<EventRecord> {
+    let used = truncated_at(world, service)?;
+    let message = format!(
+        "Only {used} endpoints get connections, because the service has too many pairs of a port and an endpoint; \
+         split it into several services"
+    );
+    Some(EventRecord::about(
+        service,
+        EventType::Warning,
+        "TooManyEndpoints",
+        message,
+    ))
 }
 
 /// Adds the Services whose endpoints a change of a pod affects.

@@ -241,7 +241,7 @@ fn service(world: &World, settings: &NetworkSettings, service: &Service) -> Netw
         endpoints: if is_external_name {
             Vec::new()
         } else {
-            endpoints(world, service, &spec.ports)
+            endpoints(world, service, &spec.ports).0
         },
     }
 }
@@ -302,8 +302,25 @@ fn source_ranges(service: &Service, spec: &ServiceSpec) -> Vec<String> {
     ranges.filter(|range| !range.is_empty()).map(str::to_owned).collect()
 }
 
-/// Targets of a service from all of its slices, without duplicates and without those beyond [`TARGETS_MAX_BYTES`].
-fn endpoints(world: &World, service: &Service, ports: &[ServicePort]) -> Vec<NetworkEndpoint> {
+/// Returns the number of targets that nodes get of a service, if it has more than that.
+pub(crate) fn truncated_at(world: &World, service: &Service) -> Option<usize> {
+    let spec = service.spec.as_ref().filter(|spec| spec.r#type != "ExternalName")?;
+    let meta = metadata_of(service);
+    let mut estimate_bytes = 0_usize;
+    for slice in world.with_labels::<EndpointSlice>(&meta.namespace, &[(SERVICE_NAME, &meta.name)]) {
+        estimate_bytes += slice.encoded_len() + slice.endpoints.len() * spec.ports.len() * TARGET_PORT_BYTES;
+    }
+    // Nearly all services are far from the limit, and their targets need not be built.
+    if estimate_bytes <= TARGETS_MAX_BYTES / 2 {
+        return None;
+    }
+    let (targets, is_truncated) = endpoints(world, service, &spec.ports);
+    is_truncated.then_some(targets.len())
+}
+
+/// Targets of a service from all of its slices, without duplicates and without those beyond [`TARGETS_MAX_BYTES`]. The flag is true
+/// if there are such.
+fn endpoints(world: &World, service: &Service, ports: &[ServicePort]) -> (Vec<NetworkEndpoint>, bool) {
     let meta = metadata_of(service);
     let (mut endpoints, mut seen, mut size_bytes) = (Vec::new(), BTreeSet::new(), 0_usize);
     for slice in world.with_labels::<EndpointSlice>(&meta.namespace, &[(SERVICE_NAME, &meta.name)]) {
@@ -317,12 +334,12 @@ fn endpoints(world: &World, service: &Service, ports: &[ServicePort]) -> Vec<Net
             }
             size_bytes += found.encoded_len() + numbers.len() * TARGET_PORT_BYTES;
             if size_bytes > TARGETS_MAX_BYTES {
-                return endpoints;
+                return (endpoints, true);
             }
             endpoints.push(found);
         }
     }
-    endpoints
+    (endpoints, false)
 }
 
 /// The number that the targets of a slice have for a port of the service; 0 if they do not have it.

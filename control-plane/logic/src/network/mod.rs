@@ -11,5 +11,7 @@ pub mod shared_claims;
 pub mod state;
 pub mod well_known;
 
+pub(crate) use items::truncated_at;
+
 #[cfg(test)]
 mod tests;

@@ -80,6 +80,22 @@ pub fn writes(world: &World, settings: &NetworkSettings, servers: &BTreeSet<Sock
     writes
 }
 
+/// Returns the servers that the Endpoints of `kubernetes` list.
+#[must_use]
+pub fn listed_servers(world: &World) -> BTreeSet<SocketAddr> {
+    let mut servers = BTreeSet::new();
+    let Some(endpoints) = world.get::<Endpoints>(&ObjectKey::new(API_NAMESPACE, API_SERVICE)) else {
+        return servers;
+    };
+    for subset in &endpoints.subsets {
+        for port in subset.ports.iter().filter_map(|port| u16::try_from(port.port).ok()) {
+            let addresses = subset.addresses.iter().filter_map(|address| address.ip.parse().ok());
+            servers.extend(addresses.map(|ip| SocketAddr::new(ip, port)));
+        }
+    }
+    servers
+}
+
 /// The servers that pods can reach. If all servers listen on loopback addresses, so do all nodes run on their machine, and the
 /// service proxy leads there.
 fn reachable(servers: &BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {

@@ -15,6 +15,11 @@ use crate::limits;
 /// Largest response over UDP to a client that does not name a size (RFC 1035).
 const UDP_BYTES_DEFAULT: u16 = 512;
 
+/// Largest response with addresses in its additional section, in bytes. Compressed names cannot point further (RFC 1035).
+const ADDITIONAL_BYTES_MAX: usize = 1 << 14;
+/// Smallest size of an address record, in bytes.
+const ADDRESS_BYTES_MIN: usize = 16;
+
 /// A query that this server can answer or pass on.
 pub(crate) struct Query {
     message: Message<Vec<u8>>,
@@ -34,6 +39,8 @@ pub(crate) struct Content {
     pub(crate) alias: Option<String>,
     /// Records of the wanted type.
     pub(crate) records: Vec<Record>,
+    /// Names and addresses of the targets of `SRV` records, for the additional section.
+    pub(crate) additional: Vec<(String, IpAddr)>,
     /// There is no such name.
     pub(crate) is_missing: bool,
 }
@@ -89,6 +96,16 @@ impl Query {
     /// The response with `content`. Over UDP it has only as many records as the client can take.
     pub(crate) fn respond(&self, mut content: Content, domain: &str, is_udp: bool) -> Vec<u8> {
         let bytes_max = usize::from(if is_udp { self.udp_bytes } else { u16::MAX });
+        let room_bytes = bytes_max.min(ADDITIONAL_BYTES_MAX);
+        if !content.additional.is_empty()
+            && content.additional.len() * ADDRESS_BYTES_MIN <= room_bytes
+            && let Ok(response) = self.compose(&content, domain)
+            && response.len() <= room_bytes
+        {
+            return response;
+        }
+        // A response without its additional section does not count as truncated (RFC 2181).
+        content.additional.clear();
         let mut is_truncated = false;
         loop {
             let Ok(mut response) = self.compose(&content, domain) else {
@@ -149,6 +166,13 @@ impl Query {
             authority.push((apex, limits::DNS_TTL_SECONDS, soa))?;
         }
         let mut additional = authority.additional();
+        for (target, address) in &content.additional {
+            let (target, ttl) = (name(target)?, limits::DNS_TTL_SECONDS);
+            match *address {
+                IpAddr::V4(address) => additional.push((&target, ttl, A::new(address)))?,
+                IpAddr::V6(address) => additional.push((&target, ttl, Aaaa::new(address)))?,
+            }
+        }
         if self.uses_edns {
             additional.opt(|opt| {
                 opt.set_udp_payload_size(limits::DNS_UDP_BYTES_MAX);

@@ -103,6 +103,7 @@ async fn respond(
                 Some((records, is_missing)) => Content {
                     alias,
                     records,
+                    additional: Vec::new(),
                     is_missing,
                 },
                 None => return Some(query.fail(Rcode::SERVFAIL)),
@@ -126,9 +127,14 @@ async fn respond(
                 records.retain(|record| has_type(record, query.rtype));
                 // Many programs use the first address. Without this, one pod of a headless service would get all connections.
                 records.shuffle(&mut rand::rng());
+                let additional = match wanted {
+                    Wanted::Ports => zone::target_addresses(&network.read(), &labels, &records),
+                    Wanted::Addresses => Vec::new(),
+                };
                 Content {
                     alias,
                     records,
+                    additional,
                     is_missing: false,
                 }
             }
@@ -267,6 +273,19 @@ mod tests {
             let (answers, length) = (response.header_counts().ancount(), response.as_slice().len());
             assert_eq!((answers == 60, length > 512), (!is_truncated, !is_truncated));
             assert!(answers > 25, "{answers}");
+        }
+    }
+
+    #[tokio::test]
+    async fn srv_responses_have_the_addresses_that_fit() {
+        for (addresses, is_udp, additional) in [(2, true, 2), (30, true, 0), (30, false, 30)] {
+            let query = query("web.shop.svc.cluster.local", Rtype::SRV, None);
+            let response = ask(&network(addresses), query, is_udp).await;
+            let counts = response.header_counts();
+            assert_eq!(
+                (counts.ancount(), counts.arcount(), response.header().tc()),
+                (1, additional, false)
+            );
         }
     }
 

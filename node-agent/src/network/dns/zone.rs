@@ -90,6 +90,38 @@ pub(crate) fn look_up(state: &NetworkState, labels: &[String], wanted: Wanted) -
     }
 }
 
+/// Returns the addresses of the targets of `records`, which [`look_up`] has found for `labels`. Each comes with its target's name.
+pub(crate) fn target_addresses(state: &NetworkState, labels: &[String], records: &[Record]) -> Vec<(String, IpAddr)> {
+    let mut targets: HashSet<&str> = HashSet::new();
+    for record in records {
+        if let Record::Service { target, .. } = record {
+            targets.insert(target.as_str());
+        }
+    }
+    if targets.is_empty() {
+        return Vec::new();
+    }
+    let domain_labels = state.settings.cluster_domain.split('.').count();
+    let [.., name, namespace, _] = &labels[..labels.len().saturating_sub(domain_labels)] else {
+        return Vec::new();
+    };
+    let Some(service) = service_of(state, namespace, name) else {
+        return Vec::new();
+    };
+    let own_name = full_name(state, service);
+    let of_ips = service.cluster_ips.iter().map(|address| (own_name.clone(), address));
+    let of_pods = ready_endpoints(service).map(|pod| (format!("{}.{own_name}", host_of(pod)), &pod.address));
+    let wanted = of_ips
+        .chain(of_pods)
+        .filter(|(target, _)| targets.contains(target.as_str()));
+    let mut found: Vec<(String, IpAddr)> = wanted
+        .filter_map(|(target, address)| Some((target, address.parse::<IpAddr>().ok()?)))
+        .collect();
+    found.sort_unstable();
+    found.dedup();
+    found
+}
+
 /// A name without records of its own.
 fn exists() -> Found {
     Found::Records(Vec::new())
@@ -304,6 +336,34 @@ mod tests {
             ready,
             ..NetworkEndpoint::default()
         }
+    }
+
+    #[test]
+    fn the_targets_of_srv_records_have_addresses() {
+        let state = state();
+        let check = |name: &str, expected: &[&str]| {
+            let labels: Vec<String> = name.split('.').map(str::to_owned).collect();
+            let Found::Records(records) = look_up(&state, &labels, Wanted::Ports) else {
+                panic!("{name} has no records");
+            };
+            let found = target_addresses(&state, &labels, &records);
+            let lines: Vec<String> = found
+                .iter()
+                .map(|(target, address)| format!("{target} {address}"))
+                .collect();
+            assert_eq!(lines, expected, "{name}");
+        };
+        let web = [
+            "web.shop.svc.cluster.local 10.96.0.20",
+            "web.shop.svc.cluster.local fd00:2::20",
+        ];
+        check("_http._tcp.web.shop.svc.cluster.local", &web);
+        let db = [
+            "10-128-0-6.db.shop.svc.cluster.local 10.128.0.6",
+            "db-0.db.shop.svc.cluster.local 10.128.0.5",
+        ];
+        check("db.shop.svc.cluster.local", &db);
+        check("db-0.db.shop.svc.cluster.local", &db[1..]);
     }
 
     fn state() -> NetworkState {

@@ -11,7 +11,7 @@ use nix::errno::Errno;
 use trireme_proto::v1::{NetworkNode, NetworkSettings};
 
 use super::attachment::{enable_forwarding, is_of_pod};
-use super::netlink::{Existing, Interface, Kernel, PathKind, Route, Tunnel, is};
+use super::netlink::{Existing, Interface, Kernel, Path, PathKind, Route, Tunnel, is};
 use super::peers::{Entry, Peer, PeerPlan, tunnel_hardware_address};
 use super::service_routes::Links;
 use crate::network::BRIDGE_PREFIX;
@@ -25,6 +25,8 @@ const TUNNEL_ID: u32 = 29_810;
 const TUNNEL_PORT_DEFAULT: u16 = 8472;
 /// MTU of pods on a node that has no way to anywhere.
 const MTU_DEFAULT_BYTES: u32 = 1500;
+/// Largest MTU that the kernel accepts for a pod's interface. That of the loopback interface is larger.
+const MTU_MAX_BYTES: u32 = 65_535;
 /// Unassigned addresses, one of each family. The route to them is the default route.
 const OUTSIDE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
@@ -208,10 +210,9 @@ impl Routes {
         self.write(&mut kernel, &mut problems);
         let warnings = self.news(problems, changes.all);
         let to_peers = self.plans.values().filter_map(PeerPlan::mtu).min();
-        let to_outside = || outside.iter().flatten().map(|path| path.mtu).min();
         Ok(RouteStatus {
             warnings,
-            mtu: to_peers.or_else(to_outside).unwrap_or(MTU_DEFAULT_BYTES),
+            mtu: pod_mtu(to_peers, &outside),
             problem: problem.map(|address| {
                 let ranges = changes.own.pod_cidrs.join(", ");
                 format!(
@@ -518,9 +519,33 @@ fn kernel_version(release: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
+/// Returns the MTU of pods: that of the way to other nodes, or else to the outside. A path to one of the host's own addresses
+/// says nothing about the outside.
+fn pod_mtu(to_peers: Option<u32>, outside: &[Option<Path>]) -> u32 {
+    let paths = outside.iter().flatten().filter(|path| path.kind != PathKind::Local);
+    let mtu = to_peers.or_else(|| paths.map(|path| path.mtu).min());
+    mtu.unwrap_or(MTU_DEFAULT_BYTES).min(MTU_MAX_BYTES)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pods_do_not_get_the_mtu_of_the_loopback_interface() {
+        let path = |kind, mtu| {
+            Some(Path {
+                kind,
+                interface: 1,
+                gateway: None,
+                mtu,
+            })
+        };
+        assert_eq!(pod_mtu(None, &[path(PathKind::Local, 65_536), None]), 1500);
+        assert_eq!(pod_mtu(None, &[path(PathKind::Direct, 65_536)]), 65_535);
+        assert_eq!(pod_mtu(None, &[path(PathKind::Routed, 9000)]), 9000);
+        assert_eq!(pod_mtu(Some(1450), &[path(PathKind::Routed, 9000)]), 1450);
+    }
 
     #[test]
     fn kernel_versions_are_compared_as_numbers() {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use trireme_proto::api::{
-    core::v1::{ContainerPort, Node, Pod, Service},
-    discovery::v1::EndpointSlice,
+    core::v1::{ContainerPort, Node, Pod, Service, ServicePort},
+    discovery::v1::{Endpoint, EndpointSlice},
     meta::v1::{IntOrString, ObjectMeta},
 };
 
@@ -51,6 +51,37 @@ fn unready(pod: &mut Pod) {
 
 fn terminate(pod: &mut Pod) {
     pod.metadata.as_mut().unwrap().deletion_timestamp = Some(at(9));
+}
+
+#[test]
+fn a_service_is_warned_of_endpoints_beyond_its_limit() {
+    for (count, is_warned) in [(1_usize, false), (200, false), (300, true)] {
+        let mut service = mk_service("default", "web");
+        let spec = service.spec.as_mut().unwrap();
+        spec.selector.clear();
+        spec.ports = vec![ServicePort::default(); 1_000];
+        let endpoint = |number: usize| Endpoint {
+            addresses: vec![format!("10.0.{}.{}", number / 250, number % 250)],
+            ..Endpoint::default()
+        };
+        let slice = EndpointSlice {
+            metadata: Some(ObjectMeta {
+                namespace: "default".into(),
+                name: "web-1".into(),
+                labels: labels(&[(SERVICE_NAME, "web")]),
+                ..ObjectMeta::default()
+            }),
+            address_type: "IPv4".into(),
+            endpoints: (0..count).map(endpoint).collect(),
+            ..EndpointSlice::default()
+        };
+        let mut harness = cluster();
+        harness.put(Box::new(service));
+        harness.put(Box::new(slice));
+        harness.settle();
+        let has_event = harness.events.iter().any(|event| event.reason == "TooManyEndpoints");
+        assert_eq!(has_event, is_warned, "{count}");
+    }
 }
 
 #[test]
