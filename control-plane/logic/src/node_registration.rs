@@ -5,6 +5,7 @@
 
 mod drivers;
 mod ranges;
+mod resources;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +16,7 @@ use trireme_proto::api::{
 
 pub use drivers::{DRIVER_NODE_IDS, csi_node, describe_drivers};
 pub use ranges::{foreign_range, withhold_taken_ranges};
+pub(crate) use resources::follow_capacity;
 
 use crate::{field_error::FieldErrors, kind::metadata_of, limits::HOST_PORTS_PER_NODE, validation::names};
 
@@ -96,7 +98,8 @@ pub fn registered(name: &str, reported: &Node, installation: Option<&str>, error
 /// Brings a stored Node up to date with what its agent reports: facts of the machine and the status. Everything else
 /// belongs to administrators and controllers.
 pub fn refresh(stored: &mut Node, reported: &Node, installation: Option<&str>) {
-    let status = status(stored.status.as_ref().unwrap_or(&NodeStatus::default()), reported);
+    let mut status = status(stored.status.as_ref().unwrap_or(&NodeStatus::default()), reported);
+    resources::keep_advertised(&mut status, stored);
     stored.status = Some(status);
     let meta = stored.metadata.get_or_insert_default();
     // Earlier versions stored whatever label an agent sent. An invalid one makes every later write of the object fail.
@@ -112,6 +115,7 @@ pub fn refresh(stored: &mut Node, reported: &Node, installation: Option<&str>) {
     }
     // An older version can follow a newer one.
     meta.annotations.remove(ANSWERS_DNS);
+    meta.annotations.remove(resources::DEVICE_RESOURCES);
     meta.annotations.extend(annotations(reported, installation));
 }
 
@@ -199,12 +203,14 @@ fn annotations(reported: &Node, installation: Option<&str>) -> BTreeMap<String, 
         annotation(reported, key).map(|_| texts.join(","))
     });
     let dns = answers_dns(reported).then_some("true");
+    let devices = resources::reported_names(reported);
     [
         (INSTALLATION, installation),
         (DATA_DIRECTORY, directory),
         (HOST_PORTS, ports.as_deref()),
         (HOST_UDP_PORTS, udp_ports.as_deref()),
         (ANSWERS_DNS, dns),
+        (resources::DEVICE_RESOURCES, devices.as_deref()),
         (VOLUME_DIRECTORY, volumes),
     ]
     .into_iter()

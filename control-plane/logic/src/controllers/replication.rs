@@ -119,7 +119,15 @@ impl<K: Replicas> Controller for Replication<K> {
         };
         let message = refusal.message_about(&name_prefix(owner));
         let mut changed = owner.clone();
-        if changed.set_failure(Some((reason, &message)), context.now) {
+        // The refusal ended the pass before it wrote the status, so the counts are written here.
+        for write in self.reconcile(world, key, context).writes {
+            if let Write::UpdateStatus(object) = write
+                && let Some(reported) = object.downcast_ref::<K>()
+            {
+                changed.set_counts(&reported.counts());
+            }
+        }
+        if changed.set_failure(Some((reason, &message)), context.now) || changed.counts() != owner.counts() {
             outcome.writes.push(Write::UpdateStatus(Box::new(changed)));
         }
         let message = format!("Error {doing}: {message}");

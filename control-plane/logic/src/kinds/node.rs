@@ -8,13 +8,15 @@ use trireme_proto::api::{
 };
 
 use super::{
+    bump_generation,
     columns::{AGE, NONE, UNKNOWN, age, column, wide},
-    first_generation, spec_and_status,
+    first_generation,
 };
 use crate::{
     field_error::FieldErrors,
     human::joined_or,
     kind::{Kind, KindInfo, NameRule, metadata_of},
+    node_registration::follow_capacity,
     validation::{AsJson, names, one_of, quantities, report},
 };
 
@@ -75,7 +77,15 @@ impl Kind for Node {
         first_generation(&mut self.metadata);
     }
 
-    spec_and_status!(updates);
+    fn prepare_update(&mut self, old: &Self) {
+        self.status.clone_from(&old.status);
+        bump_generation(&mut self.metadata, self.spec != old.spec);
+    }
+
+    fn prepare_status_update(&mut self, old: &Self) {
+        self.spec.clone_from(&old.spec);
+        follow_capacity(self, old);
+    }
 
     fn validate(&self, errors: &mut FieldErrors) {
         let spec = self.spec.clone().unwrap_or_default();

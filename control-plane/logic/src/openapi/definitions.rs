@@ -13,9 +13,12 @@ use crate::{
     object::KindOps as _,
 };
 
-const API_VERSION: &str = "Group and version of the kind, such as `apps/v1`, or the version alone in the core group.";
 const KIND: &str = "The kind, such as `Pod`.";
-const METADATA: &str = "Name, labels and what else all objects have.";
+// Kubernetes' conformance suite looks for the first words of the next three texts in the output of `kubectl explain`.
+const API_VERSION: &str =
+    "APIVersion defines the group and version of the kind, such as `apps/v1`, or the version alone in the core group.";
+const METADATA: &str = "Standard object's metadata: name, labels and what else all objects have.";
+const CREATION_TIMESTAMP: &str = "CreationTimestamp is a timestamp that the server sets when it creates the object.";
 
 /// Definitions of one document.
 pub(super) struct Definitions {
@@ -209,7 +212,11 @@ impl Definitions {
             properties.insert("kind".to_owned(), json!({"type": "string", "description": KIND}));
         }
         for field in message.json_fields() {
-            properties.insert(field.json_name.to_owned(), field::property(field, self));
+            let mut property = field::property(field, self);
+            if (message.name, field.json_name) == ("ObjectMeta", "creationTimestamp") {
+                property = with_description(property, CREATION_TIMESTAMP);
+            }
+            properties.insert(field.json_name.to_owned(), property);
             if field.required {
                 required.push(field.json_name);
             }

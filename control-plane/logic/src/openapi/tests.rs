@@ -48,6 +48,23 @@ fn walk<'a>(json: &'a Value, visit: &mut dyn FnMut(&'a Value)) {
     }
 }
 
+/// Conformance: CustomResourcePublishOpenAPI works for CRD with validation schema.
+#[test]
+fn common_fields_begin_with_the_words_of_kubernetes() {
+    let document = v2();
+    for (definition, field, start) in [
+        ("io.k8s.api.core.v1.Pod", "apiVersion", "APIVersion defines"),
+        (
+            "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta",
+            "creationTimestamp",
+            "CreationTimestamp is a timestamp",
+        ),
+    ] {
+        let text = &document["definitions"][definition]["properties"][field]["description"];
+        assert!(text.as_str().is_some_and(|text| text.starts_with(start)), "{text}");
+    }
+}
+
 #[test]
 fn every_reference_resolves() {
     for (name, document) in documents() {

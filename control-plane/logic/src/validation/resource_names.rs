@@ -90,7 +90,7 @@ fn is_native(name: &str) -> bool {
 }
 
 /// Quotas can limit extended resources, so their names must be valid with the prefix too.
-fn is_extended(name: &str) -> bool {
+pub(crate) fn is_extended(name: &str) -> bool {
     !is_native(name)
         && !name.starts_with(REQUESTS_PREFIX)
         && names::qualified_name(&format!("{REQUESTS_PREFIX}{name}")).is_empty()

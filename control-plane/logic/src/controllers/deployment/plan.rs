@@ -80,9 +80,7 @@ impl<'a> Plan<'a> {
         plan.deployment.spec.get_or_insert_with(DeploymentSpec::default);
         plan.deployment.status.get_or_insert_with(DeploymentStatus::default);
         let owned = world.controlled_by::<ReplicaSet>(owners::uid_of(deployment));
-        let sets: Vec<_> = owned
-            .map(|set| SetPlan::existing(world, set, deployment, context.now))
-            .collect();
+        let sets: Vec<_> = owned.map(|set| SetPlan::existing(world, set, context.now)).collect();
         plan.sets = sets;
         plan.sort();
         plan
@@ -109,7 +107,7 @@ impl<'a> Plan<'a> {
             .without_controller::<ReplicaSet>(&metadata_of(self.original).namespace)
         {
             if !owners::is_terminating(set) && selects(&self.deployment, &metadata_of(set).labels) {
-                let mut plan = SetPlan::existing(self.world, set, self.original, self.context.now);
+                let mut plan = SetPlan::existing(self.world, set, self.context.now);
                 plan.meta()
                     .owner_references
                     .push(owners::controller_reference(self.original));
@@ -278,7 +276,7 @@ impl<'a> Plan<'a> {
 }
 
 impl<'a> SetPlan<'a> {
-    fn existing(world: &World, set: &'a ReplicaSet, deployment: &Deployment, now: Time) -> Self {
+    fn existing(world: &World, set: &'a ReplicaSet, now: Time) -> Self {
         let mut plan = Self {
             original: Some(set),
             set: set.clone(),
@@ -286,7 +284,8 @@ impl<'a> SetPlan<'a> {
             available: 0,
             doomed: false,
         };
-        let min_ready_seconds = deployment.spec.as_ref().map_or(0, |spec| spec.min_ready_seconds);
+        // An old ReplicaSet keeps its own value. A greater one of the Deployment would count serving pods as unhealthy.
+        let min_ready_seconds = set.min_ready_seconds();
         for pod in world
             .controlled_by::<Pod>(owners::uid_of(set))
             .filter(|pod| pods::is_active(pod))

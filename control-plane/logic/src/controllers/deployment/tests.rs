@@ -413,6 +413,26 @@ fn adopts_a_matching_set_instead_of_making_one() {
 
 /// Conformance: Deployment should support rollover.
 #[test]
+fn a_longer_time_to_be_ready_does_not_apply_to_old_pods() {
+    let mut harness = cluster(1);
+    harness.create(mk_deployment("default", "web", 1));
+    harness.settle();
+    for attempt in ["1", "2"] {
+        change(&mut harness, |deployment| {
+            set_image(deployment, NEVER_READY);
+            let spec = deployment.spec.as_mut().unwrap();
+            spec.strategy = Some(rolling(1, 0));
+            spec.min_ready_seconds = 300;
+            let meta = spec.template.as_mut().unwrap().metadata.get_or_insert_default();
+            meta.annotations.insert("attempt".into(), attempt.into());
+        });
+        harness.settle();
+        assert_eq!(status(&harness).available_replicas, 1, "attempt {attempt}");
+    }
+}
+
+/// Conformance: Deployment should support rollover.
+#[test]
 fn a_rollout_can_be_overtaken_by_the_next() {
     for seed in 0..4 {
         let mut harness = cluster(seed);

@@ -351,6 +351,27 @@ fn nothing_is_made_in_a_namespace_that_ends() {
     assert!(!harness.created.contains_key("pods"));
 }
 
+#[test]
+fn a_refusal_does_not_hold_back_the_status() {
+    let mut harness = cluster(9);
+    harness.create(mk_replication_controller("default", "web", 2));
+    let refusal = Refusal {
+        action: Action::Create,
+        info: &Pod::INFO,
+        namespace: "default".into(),
+        name: "web-x7k2p".into(),
+        message: "exceeded quota: small".into(),
+    };
+    let (key, context) = (ObjectKey::new("default", "web"), Context { now: at(5), seed: 1 });
+    let told = replication_controller().on_refusal(&harness.store, &key, &refusal, &context);
+    let [Write::UpdateStatus(written)] = told.writes.as_slice() else {
+        panic!("{:?}", told.writes)
+    };
+    let written = written.downcast_ref::<ReplicationController>().unwrap();
+    assert!(written.has_failure());
+    assert_eq!(written.counts().observed_generation, 1);
+}
+
 /// Conformance: ReplicationController should surface a failure condition on a common issue like exceeded quota.
 #[test]
 fn a_refused_pod_is_told_and_taken_back() {
