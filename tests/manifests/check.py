@@ -40,6 +40,9 @@ CONTROLLED = re.compile(
 RECORD = re.compile(r"\.metadata\.(annotations|generation)")
 RECORD_MAX_BYTES = 256 << 10
 
+# Refusals that a dry run cannot give: for unknown fields, and for a value that another file has taken.
+LATE_REFUSAL = re.compile(r"not declared in schema|already allocated|already marked as default")
+
 # Without these flags, kubectl parses the OpenAPI document of a group again for each object.
 APPLY = ["apply", "--validate=false", "--openapi-patch=false", "--output=json"]
 
@@ -108,7 +111,9 @@ class Check:
         def step(name, sent, *arguments):
             shown, errors = self.send(sent, *arguments)
             for key, text in errors.items():
-                self.report("FAILED", files.get(key), key, f"{name}: {text}")
+                # A CronJob's status changes whenever it starts a Job.
+                is_outdated = key and key[1] == "CronJob" and "the object has been modified" in text
+                self.report("outdated" if is_outdated else "FAILED", files.get(key), key, f"{name}: {text}")
             return shown
 
         def unchanged(name, before, after, allowed=CONTROLLED):
@@ -124,7 +129,7 @@ class Check:
             lines = [line for line in refusals.get(None, "").splitlines() if f"{key[2]}/{key[3]};" in line or f'"{key[3]}"' in line]
             error = refusals.get(key) or " ".join(lines)
             # Controllers delete some objects at once, such as a pod on a node that does not exist.
-            verdict = "removed" if not error else "refused" if "not declared in schema" in error else "FAILED"
+            verdict = "removed" if not error else "refused" if LATE_REFUSAL.search(error) else "FAILED"
             self.report(verdict, files[key], key, f"apply: {error}")
         objects = {key: one for key, one in objects.items() if key in first}
         step("diff", objects, "diff", "--server-side")
@@ -138,7 +143,8 @@ class Check:
         return objects
 
     def delete(self, objects, files):
-        for arguments in (["delete", "--wait=false"], ["wait", "--for=delete", "--timeout=60s"]):
+        # Some objects go with another one, such as Endpoints with their Service.
+        for arguments in (["delete", "--wait=false", "--ignore-not-found"], ["wait", "--for=delete", "--timeout=60s"]):
             for key, text in self.send(objects, *arguments)[1].items():
                 self.report("FAILED", files.get(key), key, f"delete: {text}")
 

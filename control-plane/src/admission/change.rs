@@ -15,6 +15,7 @@ use trireme_proto::api::{
     certificates::v1::CertificateSigningRequest,
     core::v1::{Namespace, Pod},
     meta::v1::{ManagedFieldsEntry, ObjectMeta, Time},
+    rbac::v1::ClusterRole,
 };
 
 use super::{
@@ -43,6 +44,8 @@ const ANNOTATED_BY_STATUS: [&str; 7] = [
 ];
 /// The resource version that a client sends with a change of whatever version there is.
 const ANY_VERSION: &str = "0";
+/// Field manager of Kubernetes' controller for aggregated roles, which can replace ours.
+const AGGREGATION_MANAGER: &str = "clusterrole-aggregation-controller";
 
 /// A change of a stored object, before it is admitted.
 #[derive(Debug)]
@@ -190,6 +193,9 @@ impl PreparedChange {
                 object.stamp(Some(old), self.now);
             }
             _ => {
+                if permit.request_info().is_some() {
+                    keep_aggregated_rules(object, old, permit.manager().map(FieldManager::name));
+                }
                 admission::mutate_update(object, old);
                 object.prepare_update(old);
                 object.stamp(Some(old), self.now);
@@ -391,6 +397,18 @@ fn keep_metadata(meta: &mut ObjectMeta, old: &ObjectMeta) {
     meta.resource_version = resource_version;
 }
 
+/// Keeps the rules of an aggregated role that a client sends without any. Manifests have `rules: []`, so each apply would take
+/// the permissions away until the controller's next pass.
+fn keep_aggregated_rules(object: &mut dyn Object, old: &dyn Object, manager: Option<&str>) {
+    let (Some(role), Some(old)) = (object.downcast_mut::<ClusterRole>(), old.downcast_ref::<ClusterRole>()) else {
+        return;
+    };
+    let selects_the_same = role.aggregation_rule.is_some() && role.aggregation_rule == old.aggregation_rule;
+    if selects_the_same && role.rules.is_empty() && manager != Some(AGGREGATION_MANAGER) {
+        role.rules.clone_from(&old.rules);
+    }
+}
+
 fn set_namespace_finalizers(object: &mut dyn Object, finalizers: Vec<String>) {
     if let Some(namespace) = object.downcast_mut::<Namespace>() {
         namespace.spec.get_or_insert_default().finalizers = finalizers;
@@ -404,4 +422,32 @@ fn is_outcome_changed(object: &dyn Object, old: &dyn Object) -> bool {
         request.and_then(|request| request.status.clone()).unwrap_or_default()
     });
     new != old
+}
+
+#[cfg(test)]
+mod tests {
+    use trireme_proto::api::rbac::v1::{AggregationRule, PolicyRule};
+
+    use super::*;
+
+    #[test]
+    fn only_the_controller_empties_an_aggregated_role() {
+        let old = ClusterRole {
+            aggregation_rule: Some(AggregationRule::default()),
+            rules: vec![PolicyRule::default()],
+            ..ClusterRole::default()
+        };
+        for (is_aggregated, manager, expected) in [
+            (true, "kubectl", 1),
+            (true, AGGREGATION_MANAGER, 0),
+            (false, "kubectl", 0),
+        ] {
+            let mut role = ClusterRole {
+                aggregation_rule: is_aggregated.then(AggregationRule::default),
+                ..ClusterRole::default()
+            };
+            keep_aggregated_rules(&mut role, &old, Some(manager));
+            assert_eq!(role.rules.len(), expected, "{manager}");
+        }
+    }
 }
