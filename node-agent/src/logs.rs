@@ -97,7 +97,7 @@ impl Formatter {
             return;
         }
         if self.options.timestamps && !self.in_line {
-            output.extend_from_slice(record.time.as_bytes());
+            output.extend_from_slice(with_nanoseconds(record.time).as_bytes());
             output.push(b' ');
         }
         output.extend_from_slice(record.text);
@@ -106,6 +106,17 @@ impl Formatter {
             output.push(b'\n');
         }
     }
+}
+
+/// Returns an RFC 3339 time with nine decimals, so that lines sort as text. Runtimes drop the last zeros.
+fn with_nanoseconds(time: &str) -> String {
+    let Some((seconds, rest)) = time.split_at_checked("2026-01-01T00:00:00".len()) else {
+        return time.to_owned();
+    };
+    let rest = rest.strip_prefix('.').unwrap_or(rest);
+    let zone = rest.trim_start_matches(|character: char| character.is_ascii_digit());
+    let fraction = rest.strip_suffix(zone).unwrap_or_default();
+    format!("{seconds}.{fraction:0<9}{zone}")
 }
 
 /// Returns the log file of the container's current or previous run, or `None` if there is no such run.
@@ -376,6 +387,18 @@ mod tests {
         check(tail(3), "two\nthree\n\n").await;
         check(tail(4), "one\ntwo\nthree\n\n").await;
         check(tail(99), "one\ntwo\nthree\n\n").await;
+    }
+
+    #[test]
+    fn times_have_nine_decimals() {
+        for (written, shown) in [
+            ("2026-01-01T00:00:01Z", "2026-01-01T00:00:01.000000000Z"),
+            ("2026-01-01T00:00:01.25+01:00", "2026-01-01T00:00:01.250000000+01:00"),
+            ("2026-01-01T00:00:01.123456789Z", "2026-01-01T00:00:01.123456789Z"),
+            ("soon", "soon"),
+        ] {
+            assert_eq!(with_nanoseconds(written), shown);
+        }
     }
 
     #[tokio::test]

@@ -201,7 +201,8 @@ fn children(directory: &Path) -> Vec<PathBuf> {
     directories.map(|entry| entry.path()).collect()
 }
 
-fn processes_below(directory: &Path) -> Vec<i32> {
+/// Returns the processes of a group's directory and of the groups below, without their threads.
+pub(crate) fn processes_below(directory: &Path) -> Vec<i32> {
     let own = std::fs::read_to_string(directory.join(PROCESSES)).unwrap_or_default();
     let mut processes: Vec<i32> = own.lines().filter_map(|line| line.trim().parse().ok()).collect();
     for child in children(directory) {

@@ -8,7 +8,7 @@ mod names;
 mod settings;
 mod systemd;
 
-pub(crate) use hierarchy::{Hierarchies, ROOT};
+pub(crate) use hierarchy::{Hierarchies, ROOT, processes_below};
 pub use names::GroupDriver;
 pub(crate) use names::{GroupName, GroupNames, agent_group};
 pub(crate) use settings::{CPU_PERIOD_MICROS, GroupSettings, GroupVersion, cpu_quota_micros, cpu_shares};

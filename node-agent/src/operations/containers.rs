@@ -156,17 +156,19 @@ impl OperationContext {
         Err(failure("CreateContainerConfigError", message))
     }
 
-    /// Names the image's user for a container that sets only its group. Runtimes refuse a group without a user.
+    /// Names the image's user for a container that sets none. Runtimes refuse a group without a user, and containerd 1.6.20
+    /// would give the container root's supplementary groups.
     async fn name_user(&self, container: &mut ContainerConfig) -> Result<(), OrderFailure> {
         let security = &mut container.security;
-        if security.run_as_group.is_none() || security.run_as_user.is_some() || !self.node.isolates_files() {
+        if security.run_as_user.is_some() || !self.node.isolates_files() {
             return Ok(());
         }
         let image = self.runtime.image(&container.image).await;
         match image.map_err(of_runtime("ImageInspectError"))?.map(|image| image.user) {
-            Some(ImageUser::Id(id)) => security.run_as_user = Some(id),
+            Some(ImageUser::Id(id)) if security.run_as_group.is_some() => security.run_as_user = Some(id),
             Some(ImageUser::Name(name)) => security.run_as_user_name = name,
-            None => {}
+            // An id alone would replace the group of an image with `USER 7:8`.
+            Some(ImageUser::Id(_)) | None => {}
         }
         Ok(())
     }

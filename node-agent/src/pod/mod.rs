@@ -260,7 +260,6 @@ impl Operation {
     pub(crate) fn name_of_kubelet(&self) -> Option<&'static str> {
         Some(match self {
             Self::RunSandbox(_) => "run_podsandbox",
-            Self::EnsureImage { .. } => "pull_image",
             Self::RunContainer { .. } => "create_container",
             Self::StartContainer { .. } => "start_container",
             Self::StopContainers { .. } => "stop_container",
@@ -268,6 +267,8 @@ impl Operation {
             Self::StopSandbox { .. } => "stop_podsandbox",
             Self::RemoveContainer { .. } => "remove_container",
             Self::RemoveSandbox { .. } => "remove_podsandbox",
+            // It does not always pull, so the pull is counted where it happens.
+            Self::EnsureImage { .. } => return None,
             Self::PrepareVolumes | Self::ReleaseVolumes | Self::RemoveData => return None,
         })
     }

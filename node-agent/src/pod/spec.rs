@@ -94,7 +94,9 @@ pub(crate) fn sandbox_config(input: &Input<'_>, pod: &Pod, attempt: u32) -> Sand
         host_pid: spec.host_pid,
         host_ipc: spec.host_ipc,
         shared_pid: spec.share_process_namespace.unwrap_or(false),
-        privileged: containers.clone().any(is_privileged),
+        // The runtime reads this again for each container, so a debug container counts although it comes later.
+        privileged: containers.clone().any(is_privileged)
+            || debug_containers(spec).any(|debugger| is_privileged(&debugger)),
         // The identity is from the runtime's labels or from the API, so its parts are plain file names.
         log_directory: input.node.layout.logs().of_pod(input.identity).unwrap_or_default(),
         dns: dns::wanted(spec),

@@ -1660,6 +1660,31 @@ fn a_debug_container_is_started_in_an_existing_pod_and_never_again() {
     assert_eq!(world.summary(), "Running, a:Running x0 ready");
 }
 
+/// `kubectl debug --profile sysadmin`. containerd refuses the container unless the request calls the sandbox privileged.
+#[test]
+fn a_privileged_debug_container_is_started_in_an_unprivileged_pod() {
+    let mut world = World::new(mk_pod("Always", vec![mk_container("a")]));
+    world.settle();
+    let spec = world.pod.as_mut().unwrap().spec.as_mut().unwrap();
+    spec.ephemeral_containers = vec![EphemeralContainer {
+        ephemeral_container_common: Some(EphemeralContainerCommon {
+            name: "shell".to_owned(),
+            image: "tools:1".to_owned(),
+            security_context: Some(Box::new(SecurityContext {
+                privileged: Some(true),
+                ..SecurityContext::default()
+            })),
+            ..EphemeralContainerCommon::default()
+        }),
+        ..EphemeralContainer::default()
+    }];
+    assert_eq!(world.step(), "image IfNotPresent");
+    let Some(Operation::RunContainer { sandbox, container, .. }) = world.plan().operation else {
+        panic!("{:?}", world.plan().operation);
+    };
+    assert!(sandbox.privileged && container.security.privileged);
+}
+
 #[test]
 fn a_debug_container_does_not_wait_for_init_containers() {
     let mut pod = mk_pod("Always", vec![mk_container("a")]);

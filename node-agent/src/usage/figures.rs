@@ -1,6 +1,7 @@
 //! Detailed counters of a control group, and of network interfaces, for monitoring. Read on request.
 
 use super::cgroup::{ControlGroup, Place};
+use crate::cgroups::processes_below;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -22,6 +23,8 @@ pub(super) struct Figures {
     pub(super) throttling: Option<[u64; 3]>,
     pub(super) memory: MemoryFigures,
     pub(super) processes: u64,
+    /// Threads of all processes, with their main threads.
+    pub(super) threads: u64,
     pub(super) devices: Vec<DeviceFigures>,
 }
 
@@ -82,9 +85,11 @@ impl ControlGroup {
     /// Reads all counters. Returns `None` if the group is gone.
     pub(super) fn figures(&self) -> Option<Figures> {
         let counters = self.read()?;
+        let (Place::V1(directory) | Place::V2(directory)) = &self.memory;
         let mut figures = Figures {
             cpu_nanos: counters.cpu_nanos,
-            processes: self.processes().unwrap_or(0),
+            processes: processes_below(directory).len() as u64,
+            threads: self.processes().unwrap_or(0),
             ..Figures::default()
         };
         read_cpu_times(&self.cpu, &mut figures);
@@ -310,6 +315,18 @@ mod tests {
             )],
         );
         assert_eq!(read_throttling(&Place::V2(place)), Some([9, 2, 5_000]));
+    }
+
+    #[test]
+    fn threads_do_not_count_as_processes() {
+        let root = tempfile::tempdir().unwrap();
+        let group = crate::usage::cgroup::testing::unified(root.path(), "c1", 5, 1_000);
+        let (own, below) = (root.path().join("c1"), root.path().join("c1/below"));
+        std::fs::create_dir(&below).unwrap();
+        write(&own, &[("cgroup.procs", "10\n11\n"), ("pids.current", "9\n")]);
+        write(&below, &[("cgroup.procs", "12\n")]);
+        let figures = group.figures().unwrap();
+        assert_eq!((figures.processes, figures.threads), (3, 9));
     }
 
     #[test]

@@ -162,6 +162,13 @@ impl Sessions {
     }
 }
 
+/// Returns the number of the machine's processes, without their threads.
+pub(super) fn process_count() -> u64 {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    ids.count() as u64
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -167,7 +167,8 @@ fn machine_figures(name: String) -> NodeFigures {
         name,
         at: wall_now(),
         figures: Figures {
-            processes: running.unwrap_or(0),
+            processes: machine::process_count(),
+            threads: running.unwrap_or(0),
             ..figures
         },
         nanocores: None,
@@ -315,6 +316,7 @@ pub(super) mod testing {
                 ..MemoryFigures::default()
             },
             processes: 4,
+            threads: 4,
             ..Figures::default()
         };
         let started_at = Moment::from_seconds(900);

@@ -135,6 +135,14 @@ impl OperationCounts {
         *counts.errors.entry(operation).or_default() += u64::from(!succeeded);
     }
 
+    /// Returns the number of ended operations with a name, and of those that failed.
+    #[cfg(test)]
+    pub(crate) fn of_operation(&self, operation: &str) -> (u64, u64) {
+        let counts = self.counts();
+        let ended = counts.operations.get(operation).map_or(0, |found| found.count);
+        (ended, counts.errors.get(operation).copied().unwrap_or(0))
+    }
+
     pub(super) fn read(&self) -> Counts {
         self.counts().clone()
     }

@@ -37,7 +37,7 @@ pub(super) fn of(node: &NodeFigures) -> Value {
             "network": network(&at, &node.interfaces),
             "fs": node.nodefs.map(|system| file_system(&at, &system)),
             "runtime": {"imageFs": node.imagefs.map(|system| file_system(&at, &system))},
-            "rlimit": {"time": at, "maxpid": node.processes_max, "curproc": node.figures.processes},
+            "rlimit": {"time": at, "maxpid": node.processes_max, "curproc": node.figures.threads},
         },
         "pods": node.pods.iter().map(|found| pod(&at, node, found)).collect::<Vec<_>>(),
     })

@@ -125,7 +125,7 @@ const GROUP_FAMILIES: [Family<Figures>; 18] = [
         "container_threads",
         "gauge",
         "Number of threads running inside the container",
-        |found| Some(found.processes as f64),
+        |found| Some(found.threads as f64),
     ),
 ];
 

@@ -384,6 +384,20 @@ async fn an_image_that_is_not_there_is_told() {
     assert_eq!(bench.context.events.reasons(), ["Pulling", "Failed", "Failed"]);
 }
 
+#[tokio::test]
+async fn a_check_for_an_image_is_not_counted_as_a_pull() {
+    let bench = bench(None, None);
+    let check = Operation::EnsureImage {
+        image: "shop/web:1".to_owned(),
+        policy: PullPolicy::IfNotPresent,
+    };
+    bench.operate(check, Targets::new()).await.unwrap();
+    assert_eq!(bench.context.counts.of_operation("pull_image"), (0, 0));
+    bench.operate(pull("shop/web:1"), Targets::new()).await.unwrap();
+    bench.operate(pull("shop/none:1"), Targets::new()).await.unwrap_err();
+    assert_eq!(bench.context.counts.of_operation("pull_image"), (2, 1));
+}
+
 fn pull(image: &str) -> Operation {
     Operation::EnsureImage {
         image: image.to_owned(),
@@ -505,15 +519,21 @@ async fn an_image_is_pulled_as_the_users_of_the_pull_secrets() {
 }
 
 #[tokio::test]
-async fn a_group_alone_gets_the_user_of_the_image() {
-    for (user, expected) in [("", (Some(0), "")), ("7:8", (Some(7), "")), ("redis", (None, "redis"))] {
+async fn a_container_without_a_user_gets_that_of_the_image() {
+    for (user, group, expected) in [
+        ("", Some(5), (Some(0), "")),
+        ("7:8", Some(5), (Some(7), "")),
+        ("7:8", None, (None, "")),
+        ("redis", Some(5), (None, "redis")),
+        ("redis", None, (None, "redis")),
+    ] {
         let bench = bench(None, None);
         bench.runtime.set_image_user(user);
         let mut container = ContainerConfig {
             image: "shop/web:1".to_owned(),
             ..ContainerConfig::default()
         };
-        container.security.run_as_group = Some(5);
+        container.security.run_as_group = group;
         bench.context.name_user(&mut container).await.unwrap();
         let security = container.security;
         assert_eq!((security.run_as_user, &*security.run_as_user_name), expected);

@@ -73,11 +73,12 @@ impl OperationContext {
         let message = format!("Pulling image {image:?}");
         self.tell_of_image(order, image, PodEvent::normal("Pulling", message));
         let pulled = tokio::select! {
-            pulled = self.pulls.pull(&self.runtime, &self.permits, image, &secrets) => pulled?,
+            pulled = self.pulls.pull(&self.runtime, &self.permits, image, &secrets) => pulled,
             never = self.tell_progress(order, image) => match never {},
         };
+        self.counts.ended("pull_image", began.elapsed(), pulled.is_ok());
         let seconds = began.elapsed().as_secs_f64();
-        let bytes = pulled.map_or(0, |pulled| pulled.size_bytes);
+        let bytes = pulled?.map_or(0, |pulled| pulled.size_bytes);
         let size = if bytes > 0 {
             format!(". Image size: {bytes} bytes.")
         } else {
