@@ -16,13 +16,10 @@ use trireme_proto::api::{
 
 pub use drivers::{DRIVER_NODE_IDS, csi_node, describe_drivers};
 pub use ranges::{foreign_range, withhold_taken_ranges};
-pub(crate) use resources::follow_capacity;
 
+pub use crate::kinds::node::INSTALLATION;
 use crate::{field_error::FieldErrors, kind::metadata_of, limits::HOST_PORTS_PER_NODE, validation::names};
 
-/// Annotation with the id of the agent installation that owns the node's name. The registry sets it from the agent's
-/// certificate.
-pub const INSTALLATION: &str = "trireme.io/installation";
 /// Annotation with the device and inode of the agent's data directory, as the agent reports them.
 pub const DATA_DIRECTORY: &str = "trireme.io/data-directory";
 

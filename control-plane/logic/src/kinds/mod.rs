@@ -43,7 +43,7 @@ mod mutating_admission_policy_binding;
 mod mutating_webhook_configuration;
 mod namespace;
 mod network_policy;
-mod node;
+pub(crate) mod node;
 pub(crate) mod persistent_volume;
 pub(crate) mod persistent_volume_claim;
 pub mod pod;

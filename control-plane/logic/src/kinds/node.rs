@@ -16,14 +16,45 @@ use crate::{
     field_error::FieldErrors,
     human::joined_or,
     kind::{Kind, KindInfo, NameRule, metadata_of},
-    node_registration::follow_capacity,
-    validation::{AsJson, names, one_of, quantities, report},
+    validation::{AsJson, names, one_of, quantities, report, resource_names::is_extended},
 };
+
+/// Annotation with the id of the agent installation that owns the node's name. The registry sets it from the agent's
+/// certificate.
+pub const INSTALLATION: &str = "trireme.io/installation";
 
 /// Prefix of role labels.
 const ROLE_LABEL_PREFIX: &str = "node-role.kubernetes.io/";
 /// Older role label.
 const ROLE_LABEL: &str = "kubernetes.io/role";
+
+/// Makes the allocatable amount of an extended resource follow its capacity, if a write changes only the capacity. In
+/// Kubernetes the kubelet does that, so nodes without an agent stay as they are written.
+fn follow_capacity(node: &mut Node, old: &Node) {
+    if !old
+        .metadata
+        .as_ref()
+        .is_some_and(|meta| meta.annotations.contains_key(INSTALLATION))
+    {
+        return;
+    }
+    let (Some(status), Some(before)) = (node.status.as_mut(), old.status.as_ref()) else {
+        return;
+    };
+    let names = status.capacity.keys().chain(before.capacity.keys());
+    let names: BTreeSet<String> = names.filter(|name| is_extended(name)).cloned().collect();
+    for name in names {
+        let capacity = status.capacity.get(&name);
+        if capacity == before.capacity.get(&name) || status.allocatable.get(&name) != before.allocatable.get(&name) {
+            continue;
+        }
+        if let Some(amount) = capacity {
+            status.allocatable.insert(name, amount.clone());
+        } else {
+            status.allocatable.remove(&name);
+        }
+    }
+}
 
 impl Kind for Node {
     const INFO: KindInfo = KindInfo {

@@ -1,10 +1,8 @@
 //! Extended resources of a node. Device plugins report theirs through the agent; administrators write others to the status.
 
-use std::collections::BTreeSet;
-
 use trireme_proto::api::core::v1::{Node, NodeStatus};
 
-use super::{INSTALLATION, annotation};
+use super::annotation;
 use crate::{limits::DEVICE_RESOURCES_PER_NODE, validation::resource_names::is_extended};
 
 /// Annotation with the extended resources of the agent's last report: names with commas.
@@ -35,35 +33,11 @@ pub(super) fn keep_advertised(status: &mut NodeStatus, old: &Node) {
     }
 }
 
-/// Makes the allocatable amount of an extended resource follow its capacity, if a write changes only the capacity. In
-/// Kubernetes the kubelet does that, so nodes without an agent stay as they are written.
-pub(crate) fn follow_capacity(node: &mut Node, old: &Node) {
-    if annotation(old, INSTALLATION).is_none() {
-        return;
-    }
-    let (Some(status), Some(before)) = (node.status.as_mut(), old.status.as_ref()) else {
-        return;
-    };
-    let names = status.capacity.keys().chain(before.capacity.keys());
-    let names: BTreeSet<String> = names.filter(|name| is_extended(name)).cloned().collect();
-    for name in names {
-        let capacity = status.capacity.get(&name);
-        if capacity == before.capacity.get(&name) || status.allocatable.get(&name) != before.allocatable.get(&name) {
-            continue;
-        }
-        if let Some(amount) = capacity {
-            status.allocatable.insert(name, amount.clone());
-        } else {
-            status.allocatable.remove(&name);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
-    use trireme_proto::api::meta::v1::Quantity;
+    use trireme_proto::api::meta::v1::{ObjectMeta, Quantity};
 
     use super::*;
     use crate::{kind::Kind, node_registration::refresh};
@@ -76,6 +50,7 @@ mod tests {
 
     fn mk_node(list: &[(&str, &str)]) -> Node {
         Node {
+            metadata: Some(ObjectMeta::default()),
             status: Some(NodeStatus {
                 capacity: amounts(list),
                 allocatable: amounts(list),
@@ -112,7 +87,7 @@ mod tests {
         let without_agent = with_capacity(&report, &advertised);
         assert_eq!(without_agent.status.unwrap().allocatable, amounts(&[("cpu", "2")]));
 
-        let mut stored = Node::default();
+        let mut stored = mk_node(&[]);
         refresh(&mut stored, &report, Some("own"));
         let added = with_capacity(&stored, &advertised);
         assert_eq!(added.status, mk_node(&advertised).status);
