@@ -8,8 +8,8 @@ import { expect, screenshot, test } from './harness/fixtures';
 import { churn, LOAD_NAMESPACE } from './harness/load';
 import { CHANGES_PER_SECOND, NODES, PODS, RESULTS, SERVERS } from './harness/settings';
 
-/** The heat map or the map of relations. */
-const PICTURE = '[role=slider] svg path[d^=M], [aria-label=Map] svg path';
+/** The heat map, the map of relations, or the icon. */
+const PICTURE = '[role=slider] svg path[d^=M], [aria-label=Map] svg path, svg:root';
 /** Phases with and without the page alternate, so that a drift of the machine affects both. */
 const ROUNDS = Number(process.env.PAGE_ROUNDS ?? 4);
 const LOADS = 2 * ROUNDS - 1;
@@ -41,7 +41,8 @@ test('figures', async ({ page, open, browser }) => {
   await open();
   const address = page.url().split('#')[0];
   const tools = await page.context().newCDPSession(page);
-  const views = { overview: '#/', map: `#/deployments.apps/${LOAD_NAMESPACE}/indexer/relations` };
+  // The icon has no script and no data, so its time is the browser's own.
+  const views = { icon: 'icon.svg', overview: '#/', map: `#/deployments.apps/${LOAD_NAMESPACE}/indexer/relations` };
   await page.addInitScript(notePaint, PICTURE);
   async function load(view: string): Promise<number> {
     await page.goto('about:blank');
@@ -57,9 +58,9 @@ test('figures', async ({ page, open, browser }) => {
     figures.push([
       `first picture, ${name}`,
       `${median(times).toFixed(0)} ms (slowest ${Math.max(...times).toFixed(0)})`,
-      '300 ms',
+      name === 'icon' ? '' : '300 ms',
     ]);
-    await screenshot(page, `large-${name}`);
+    if (name !== 'icon') await screenshot(page, `large-${name}`);
   }
 
   const servers = (await members()).map(({ name }) => processId(name));

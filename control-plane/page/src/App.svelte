@@ -4,13 +4,14 @@
   import { messageOf } from './api/http';
   import type { Session } from './api/protocol';
   import { loadSession } from './api/session';
+  import { prefetchView } from './shell/prefetch';
   import Shell from './shell/Shell.svelte';
   import Lazy from './ui/Lazy.svelte';
 
   let session = $state.raw<Session>();
   let error = $state('');
 
-  loadSession().then(
+  loadSession(prefetchView).then(
     (loaded) => (session = loaded),
     async (thrown) => {
       error = messageOf(thrown);

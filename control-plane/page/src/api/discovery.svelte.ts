@@ -1,9 +1,10 @@
 // The kinds that the server serves, custom kinds included.
 
-import { request } from './http';
+import { prefetch, request } from './http';
 import type { Kind } from './objects';
 
 const AGGREGATED = 'application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList';
+const ROOTS = ['/api', '/apis'];
 
 interface Group {
   metadata?: { name?: string };
@@ -33,12 +34,11 @@ export const discovery = {
     const group = apiVersion?.includes('/') ? apiVersion.split('/')[0] : '';
     return discovery.kinds.find((kind) => kind.kind === name && (!apiVersion || kind.group === group));
   },
+  prefetch: () => ROOTS.forEach((path) => prefetch(path, { accept: AGGREGATED })),
   async load() {
     const ask = (path: string) => request<{ items: Group[] }>(path, { accept: AGGREGATED });
     const found = new Map<string, Kind>();
-    for (const { metadata, versions = [] } of (await Promise.all([ask('/api'), ask('/apis')])).flatMap(
-      (l) => l.items,
-    )) {
+    for (const { metadata, versions = [] } of (await Promise.all(ROOTS.map(ask))).flatMap((list) => list.items)) {
       const group = metadata?.name ?? '';
       // The preferred version comes first.
       for (const { version, resources = [] } of versions) {

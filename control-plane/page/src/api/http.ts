@@ -43,18 +43,52 @@ export function withQuery(path: string, query: Query = {}): string {
   return pairs.length ? `${path}?${new URLSearchParams(pairs as string[][])}` : path;
 }
 
+/** Time after which a prefetched response is too old to use. */
+export const PREFETCH_MAX_AGE_MS = 3000;
+
+/** Requests that wait for their first user, by path. A response is undefined if the request failed. */
+const prefetched = new Map<string, { response: Promise<Response | undefined>; abort: () => void }>();
+
+function headersOf({ accept, body, contentType }: Options): Record<string, string> {
+  const headers = { ...keyHeaders(), Accept: accept ?? 'application/json' };
+  return body === undefined ? headers : { ...headers, 'Content-Type': contentType ?? 'application/json' };
+}
+
+/** Starts a `GET` for the next {@link send} of the same address. If it fails, that one asks again. */
+export function prefetch(path: string, options: Pick<Options, 'accept' | 'query'> = {}) {
+  const address = withQuery(path, options.query);
+  const controller = new AbortController();
+  const response = fetch(address, { headers: headersOf(options), signal: controller.signal }).then(
+    (response) => (response.ok ? response : undefined),
+    () => undefined,
+  );
+  prefetched.set(address, { response, abort: () => controller.abort() });
+  setTimeout(() => prefetched.delete(address) && controller.abort(), PREFETCH_MAX_AGE_MS);
+}
+
+async function start(address: string, options: Options): Promise<Response> {
+  const { method, body, signal } = options;
+  const early = method ? undefined : prefetched.get(address);
+  if (early) {
+    prefetched.delete(address);
+    signal?.addEventListener('abort', early.abort);
+  }
+  return (
+    (await early?.response) ??
+    fetch(address, {
+      method,
+      headers: headersOf(options),
+      signal,
+      body: body === undefined || typeof body === 'string' || body instanceof Blob ? body : JSON.stringify(body),
+    })
+  );
+}
+
 /** Sends a request. Throws `ApiError` for an error status, with code 0 if no server answers. */
 export async function send(path: string, options: Options = {}): Promise<Response> {
-  const { method, body, signal } = options;
-  const headers: Record<string, string> = { ...keyHeaders(), Accept: options.accept ?? 'application/json' };
-  if (body !== undefined) headers['Content-Type'] = options.contentType ?? 'application/json';
-  const response = await fetch(withQuery(path, options.query), {
-    method,
-    headers,
-    signal,
-    body: body === undefined || typeof body === 'string' || body instanceof Blob ? body : JSON.stringify(body),
-  }).catch((error) => {
-    throw signal?.aborted ? error : new ApiError(0, 'The server does not answer. Check the connection and try again.');
+  const response = await start(withQuery(path, options.query), options).catch((error) => {
+    if (options.signal?.aborted) throw error;
+    throw new ApiError(0, 'The server does not answer. Check the connection and try again.');
   });
   if (response.ok) return response;
   if (response.status === 401) connection.unauthorized();

@@ -95,6 +95,7 @@ export function fieldEquals(field: string, value: string): string {
 }
 
 /** Names an object for the page's own routes. */
-export function objectId({ kind, namespace, name }: Target): string {
+export function objectId(target: { kind: Pick<Kind, 'group' | 'resource'>; namespace: string; name: string }): string {
+  const { kind, namespace, name } = target;
   return `${kind.group}/${kind.resource}/${namespace}/${name}`;
 }

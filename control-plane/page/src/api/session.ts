@@ -61,7 +61,7 @@ export function isLocal(): boolean {
 }
 
 /** Exchanges the code in the address, if there is one. A used code does not end a session that this browser has. */
-async function loadLocalSession(): Promise<Session> {
+async function exchangeLocalCode() {
   // A new address in an open tab changes only the fragment.
   onhashchange = () => LOCAL_CODE.test(location.hash) && location.reload();
   const code = LOCAL_CODE.exec(location.hash)?.[1];
@@ -70,19 +70,26 @@ async function loadLocalSession(): Promise<Session> {
     const response = await fetch(LOCAL_SESSION_PATH, { method: 'POST', headers: { [KEY_HEADER]: code } });
     if (response.ok) localStorage.setItem(KEY_ITEM, (await response.json()).session);
   }
-  return call('GET', SESSION_PATH);
 }
 
 function redirectUri(): string {
   return `${location.origin}/ui/`;
 }
 
-/** Returns the session. Completes a code flow first, if the issuer has just sent the browser back. */
-export async function loadSession(): Promise<Session> {
-  if (isLocal()) return loadLocalSession();
+/**
+ * Returns the session. Completes a code flow first, if the issuer has just sent the browser back.
+ * Calls `meanwhile` if it only reads a session that this browser may have.
+ */
+export async function loadSession(meanwhile?: () => void): Promise<Session> {
+  if (isLocal()) await exchangeLocalCode();
   const answer = new URLSearchParams(location.search);
   const pending = sessionStorage.getItem(LOGIN_ITEM);
-  if (pending === null || !answer.has('state')) return call('GET', SESSION_PATH);
+  if (pending === null || !answer.has('state')) {
+    const hasKey = localStorage.getItem(KEY_ITEM) !== null;
+    const session = call<Session>('GET', SESSION_PATH);
+    if (hasKey) meanwhile?.();
+    return session;
+  }
   sessionStorage.removeItem(LOGIN_ITEM);
   const { issuer, state, verifier, fragment } = JSON.parse(pending) as PendingLogin;
   // Neither step adds an entry to the browser's history, where the code would stay.

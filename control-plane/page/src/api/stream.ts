@@ -8,14 +8,18 @@ import { oncePerFrame, resume, type Stop } from './resume';
 /** The server sends a frame at least every 10 s. A longer silence means that it is gone. */
 export const SILENCE_MAX_MS = 25_000;
 
-async function* frames(query: StreamQuery, signal: AbortSignal): AsyncGenerator<Frame> {
+export function streamPath(query: StreamQuery): string {
   const pairs = Object.entries(query).flatMap(([name, value]) => [value ?? []].flat().map((each) => [name, each]));
+  return `${STREAM_PATH}?${new URLSearchParams(pairs)}`;
+}
+
+async function* frames(query: StreamQuery, signal: AbortSignal): AsyncGenerator<Frame> {
   const silence = new AbortController();
   const watchdog = () => setTimeout(() => silence.abort(), SILENCE_MAX_MS);
   let timer = watchdog();
   try {
-    const path = `${STREAM_PATH}?${new URLSearchParams(pairs)}`;
-    for await (const batch of lines(await send(path, { signal: AbortSignal.any([signal, silence.signal]) }))) {
+    const response = await send(streamPath(query), { signal: AbortSignal.any([signal, silence.signal]) });
+    for await (const batch of lines(response)) {
       clearTimeout(timer);
       timer = watchdog();
       for (const line of batch) {

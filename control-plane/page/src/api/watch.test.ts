@@ -2,6 +2,7 @@
 
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { connection } from './connection.svelte';
+import { prefetch, PREFETCH_MAX_AGE_MS } from './http';
 import type { ApiObject } from './objects';
 import { RETRY_MAX_MS, type Stop } from './resume';
 import { SILENCE_MAX_MS, stream } from './stream';
@@ -122,4 +123,18 @@ test('a silent stream counts as lost', async () => {
   expect(connection.lost).toBe(false);
   await pass(1);
   expect(connection.lost).toBe(true);
+});
+
+test.each([
+  ['is used', list('5', [item('early', '1')]), 0, 'early'],
+  ['that failed is asked for again', 'refused' as const, 0, 'late'],
+  ['that is old is asked for again', list('5', [item('early', '1')]), PREFETCH_MAX_AGE_MS, 'late'],
+])('a prefetched response %s', async (_, early, ageMs, shown) => {
+  answers = [early];
+  prefetch('/pods');
+  await pass(ageMs);
+  answers = shown === 'late' ? [list('6', [item('late', '2')]), { open: [] }] : [{ open: [] }];
+  const paint = start();
+  await pass(0);
+  expect([connection.lost, paint()]).toEqual([false, [shown]]);
 });

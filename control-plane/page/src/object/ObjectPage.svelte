@@ -12,7 +12,7 @@
   import Notice from '../ui/Notice.svelte';
   import Actions from './Actions.svelte';
   import { health } from './health';
-  import { TABS } from './tabs';
+  import { tabOf, TABS } from './tabs';
 
   const props: { target: Target; tab: string } = $props();
   // The parent makes a new page for another object.
@@ -22,7 +22,7 @@
   let object = $state.raw<ApiObject>();
   let absent = $state(false);
   let error = $state('');
-  const current = $derived(TABS.find(({ id }) => id === props.tab) ?? TABS[0]);
+  const current = $derived(tabOf(props.tab));
   const badge = $derived(object && !absent ? health(kind.id, object) : undefined);
 
   // With getters, an effect of a tab that reads only `target` does not run again for each change of the object.

@@ -65,3 +65,6 @@ export const TABS: Tab[] = [
   },
   { id: 'yaml', label: 'YAML', shown: () => true, load: () => import('../hands/Edit.svelte') },
 ];
+
+/** Returns the tab that an address names, or else the first. */
+export const tabOf = (name: string) => TABS.find(({ id }) => id === name) ?? TABS[0];

@@ -1,6 +1,7 @@
 // The nodes of the stream, and their heat map as a few SVG paths. The number of elements does not grow with the nodes.
 
 import type { NodeChanges, NodeRow } from '../api/protocol';
+import { inNaturalOrder } from '../format';
 
 export type Resource = 'cpu' | 'memory';
 export type Measure = 'allocated' | 'used';
@@ -9,8 +10,6 @@ export type Measure = 'allocated' | 'used';
 export const LEVELS = 5;
 export const CELL_MAX_PX = 84;
 export const CELL_MIN_PX = 3;
-
-const { compare } = new Intl.Collator('en', { numeric: true });
 
 /** All nodes, sorted by name. */
 export class Nodes {
@@ -25,7 +24,7 @@ export class Nodes {
   }
 
   rows(): NodeRow[] {
-    this.#names ??= [...this.#rows.keys()].sort(compare);
+    this.#names ??= inNaturalOrder(this.#rows.keys());
     return this.#names.map((name) => this.#rows.get(name)!);
   }
 }
