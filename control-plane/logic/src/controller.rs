@@ -33,7 +33,8 @@ pub trait Controller: Send + Sync {
     /// Returns the name for logs, metrics and events, such as `deployment-controller`.
     fn name(&self) -> &'static str;
 
-    /// Adds the keys that a change affects. `world` already includes the change.
+    /// Adds the keys that a change affects. `world` already includes the change. The leader does not call this if
+    /// [only the version of a pod](Change::is_only_pod_version) changed.
     fn keys_for(&self, change: &Change, world: &World, keys: &mut BTreeSet<ObjectKey>);
 
     /// Returns all keys, for the full pass of a new leader.
@@ -261,8 +262,8 @@ pub enum Write {
         key: ObjectKey,
         /// Uid.
         uid: String,
-        /// Version that may be deleted; empty for any version. If the object has changed, it stays, and the change
-        /// triggers another reconcile.
+        /// Version that may be deleted; empty for any version. If the object has changed, it stays, and another
+        /// reconcile follows.
         resource_version: String,
         /// Grace period in seconds. `None` uses the object's own value, and 0 deletes at once.
         grace_period_seconds: Option<i64>,

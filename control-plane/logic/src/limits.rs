@@ -9,14 +9,19 @@ pub const JSON_DEPTH: usize = trireme_proto::limits::JSON_DEPTH_MAX;
 /// Maximum number of values in JSON: scalars, lists and objects. Seven bytes of text can need several hundred bytes of
 /// memory.
 pub const JSON_VALUES: usize = 200_000;
+/// Maximum bytes of the reported path of an unknown or duplicate field. The rest is cut off.
+pub const FIELD_PATH_BYTES: usize = 1024;
 /// Maximum number of messages in one object, including itself.
 pub const OBJECT_MESSAGES: usize = trireme_proto::limits::MESSAGES_MAX;
 /// Maximum number of operations of one JSON patch.
 pub const PATCH_OPERATIONS: usize = 10_000;
 /// Maximum total size in bytes that the `copy` operations of one JSON patch may add.
 pub const PATCH_COPIED_BYTES: usize = 3 << 20;
-/// Maximum total size in bytes that a strategic merge patch reads again because items of a list have the same merge key.
-pub const PATCH_REREAD_BYTES: usize = 16 << 20;
+/// Maximum total number of list items that the insertions and removals of one JSON patch shift.
+pub const PATCH_SHIFTED_ITEMS: usize = 20_000_000;
+/// Maximum total size in bytes of the items whose lists a strategic merge patch merges again, because it repeats their
+/// merge keys. Each repetition sorts these lists, as in Kubernetes, so the repetitions cannot be merged as one.
+pub const PATCH_REREAD_BYTES: usize = 1 << 20;
 /// Maximum bytes of a patch.
 pub const PATCH_SIZE_BYTES: usize = 3 << 20;
 
@@ -37,11 +42,19 @@ pub const WEBHOOK_TIMEOUT_SECONDS: i32 = 30;
 
 /// Maximum number of managed fields entries from updates. Above it, the oldest are merged into one.
 pub const UPDATE_MANAGERS: usize = 10;
+/// Bytes of paths and owners after which the error of an apply lists no further conflict.
+pub const CONFLICTS_SIZE_BYTES: usize = 256 << 10;
 /// Maximum bytes of a field manager's name.
 pub const FIELD_MANAGER_BYTES: usize = 128;
 
 /// Maximum bytes that the annotations of an object may have together, keys and values.
 pub const ANNOTATIONS_SIZE_BYTES: usize = 256 << 10;
+/// Maximum number of owners of an object. The garbage collector reads all of them again for each one that is gone.
+pub const OWNER_REFERENCES: usize = 1_000;
+/// Maximum number of claim templates of a StatefulSet. Each pod gets a claim for each of them.
+pub const CLAIM_TEMPLATES: usize = 256;
+/// Maximum size in bytes of a StatefulSet's selector, times its claim templates. Each claim gets the selector's labels.
+pub const CLAIM_LABELS_BYTES: usize = 1 << 20;
 /// Maximum bytes of a DNS label: names of namespaces, containers, ports.
 pub const DNS_LABEL_BYTES: usize = trireme_cel::names::DNS_LABEL_BYTES;
 /// Maximum bytes of a DNS subdomain: most names.
@@ -74,6 +87,8 @@ pub const EVENT_MESSAGE_BYTES: usize = 1024;
 pub const EVENT_REASON_BYTES: usize = 128;
 /// Maximum number of addresses of an EndpointSlice.
 pub const ENDPOINTS_PER_SLICE: usize = 1000;
+/// Maximum number of a service's source ranges, times its ports. Nodes keep an entry for each pair in their kernel.
+pub const SOURCE_RANGE_ENTRIES: usize = 20_000;
 /// Maximum number of ports of an EndpointSlice.
 pub const ENDPOINT_PORTS_PER_SLICE: usize = 20_000;
 /// Maximum number of addresses of one endpoint.
@@ -154,6 +169,15 @@ pub const DNS_SERVERS: usize = 3;
 pub const DNS_SEARCHES: usize = 32;
 /// Maximum bytes of these domains together, with the spaces between.
 pub const DNS_SEARCHES_BYTES: usize = 2048;
+/// Maximum number of entries in each list of a pod's terms about other pods, and of its topology spread constraints. The scheduler
+/// compares each with the pods that run.
+pub const NEIGHBOUR_RULES: usize = 100;
+/// Maximum size in bytes of a pod's affinity, of its tolerations and of its topology spread constraints, each as Protobuf. The
+/// scheduler compares them with every node.
+pub const SCHEDULING_RULES_BYTES: usize = 128 * 1024;
+/// Maximum number of a pod's volumes and `subPath` mounts together, and of the mounts of one container. Linux allows 100,000
+/// mounts for all pods of a node.
+pub const POD_MOUNTS: usize = 800;
 /// Maximum number of rules about restarts of a container.
 pub const RESTART_RULES: usize = 20;
 /// Minimum seconds for which a pod may ask for a certificate.
@@ -221,10 +245,14 @@ pub const DISRUPTED_PODS: usize = 2_000;
 pub const DISRUPTED_POD_MEMORY_SECONDS: i64 = 120;
 /// Maximum number of writes of one type in one reconcile. The key is reconciled again as soon as they are visible.
 pub const WRITES_PER_RECONCILE: usize = 500;
+/// Size in bytes, as Protobuf, at which one reconcile makes no further objects from a template. The next one continues.
+pub const COPIES_PER_RECONCILE_BYTES: usize = 1 << 20;
 /// Maximum number of events of one type in one reconcile. Further ones are summarized in one event.
 pub const EVENTS_PER_RECONCILE: usize = 10;
 /// Maximum number of addresses of a pool that are looked at for a free one.
 pub const POOL_ADDRESSES_SEARCHED: usize = 4096;
+/// Maximum number of addresses that a node reports. Every other node looks for a route to each.
+pub const ADDRESSES_PER_NODE: usize = 64;
 /// Maximum number of ports of its own programs that a node reports.
 pub const HOST_PORTS_PER_NODE: usize = 64;
 /// Maximum number of names of extended resources that are recorded as reported by a node's agent.

@@ -18,7 +18,12 @@ pub use drivers::{DRIVER_NODE_IDS, csi_node, describe_drivers};
 pub use ranges::{foreign_range, withhold_taken_ranges};
 
 pub use crate::kinds::node::INSTALLATION;
-use crate::{field_error::FieldErrors, kind::metadata_of, limits::HOST_PORTS_PER_NODE, validation::names};
+use crate::{
+    field_error::FieldErrors,
+    kind::metadata_of,
+    limits::{ADDRESSES_PER_NODE, HOST_PORTS_PER_NODE},
+    validation::names,
+};
 
 /// Annotation with the device and inode of the agent's data directory, as the agent reports them.
 pub const DATA_DIRECTORY: &str = "trireme.io/data-directory";
@@ -246,7 +251,7 @@ fn status(stored: &NodeStatus, reported: &Node) -> NodeStatus {
     let reported_conditions = reported.status.as_ref().map_or(&[][..], |status| &status.conditions);
     let is_external = |address: &&NodeAddress| address.r#type == "ExternalIP";
     let own = reported.status.iter().flat_map(|status| &status.addresses);
-    let own = own.filter(|address| !is_external(address));
+    let own = own.filter(|address| !is_external(address)).take(ADDRESSES_PER_NODE);
     NodeStatus {
         addresses: own
             .chain(stored.addresses.iter().filter(is_external))

@@ -139,6 +139,20 @@ impl Change {
         ))
     }
 
+    /// True if the excerpt of a pod changed only in its version. No controller decides differently after such a change, and
+    /// a reconcile of the pod's owner would read all its pods.
+    pub fn is_only_pod_version(&self) -> bool {
+        let Some((Some(old), Some(new))) = self.of::<Pod>() else {
+            return false;
+        };
+        let unversioned = |pod: &Pod| {
+            let mut meta = metadata_of(pod).clone();
+            meta.resource_version.clear();
+            meta
+        };
+        old.status == new.status && old.spec == new.spec && unversioned(old) == unversioned(new)
+    }
+
     /// Returns the object after the change, or before it if it was deleted.
     pub fn latest(&self) -> &dyn Object {
         self.new

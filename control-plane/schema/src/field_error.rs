@@ -45,11 +45,13 @@ pub struct FieldError {
     pub message: String,
 }
 
-/// Collects up to `limits::FIELD_ERRORS` errors and tracks the path of the field being checked.
+/// Collects errors, up to a limit on their number and size, and tracks the path of the field being checked.
 #[derive(Debug, Default)]
 pub struct FieldErrors {
     path: String,
     errors: Vec<FieldError>,
+    /// Total size of `errors`.
+    size_bytes: usize,
 }
 
 impl FieldErrorReason {
@@ -110,26 +112,29 @@ impl FieldErrors {
         self.path.truncate(length);
     }
 
-    /// Returns the path of the field being checked.
+    /// Returns the path of the field being checked, as errors show it.
     pub fn path(&self) -> &str {
-        &self.path
+        shown_path(&self.path)
     }
 
     /// `Invalid value: "value": why`
     pub fn invalid(&mut self, value: impl fmt::Debug, why: impl fmt::Display) {
-        self.push(FieldErrorReason::Invalid, format!("Invalid value: {value:?}: {why}"));
+        self.push(
+            FieldErrorReason::Invalid,
+            format_args!("Invalid value: {value:?}: {why}"),
+        );
     }
 
     /// `Invalid value: why`, without the value, which is empty or too long to show.
     pub fn invalid_unshown(&mut self, why: impl fmt::Display) {
-        self.push(FieldErrorReason::Invalid, format!("Invalid value: {why}"));
+        self.push(FieldErrorReason::Invalid, format_args!("Invalid value: {why}"));
     }
 
     /// `Required value: why`
     pub fn required(&mut self, why: impl fmt::Display) {
         let why = why.to_string();
         let message = if why.is_empty() {
-            "Required value".into()
+            "Required value".to_owned()
         } else {
             format!("Required value: {why}")
         };
@@ -138,12 +143,12 @@ impl FieldErrors {
 
     /// `Forbidden: why`
     pub fn forbidden(&mut self, why: impl fmt::Display) {
-        self.push(FieldErrorReason::Forbidden, format!("Forbidden: {why}"));
+        self.push(FieldErrorReason::Forbidden, format_args!("Forbidden: {why}"));
     }
 
     /// `Duplicate value: "value"`
     pub fn duplicate(&mut self, value: impl fmt::Debug) {
-        self.push(FieldErrorReason::Duplicate, format!("Duplicate value: {value:?}"));
+        self.push(FieldErrorReason::Duplicate, format_args!("Duplicate value: {value:?}"));
     }
 
     /// `Unsupported value: "value": supported values: "a", "b"`
@@ -151,7 +156,7 @@ impl FieldErrors {
         let list: Vec<String> = supported.iter().map(|value| format!("{value:?}")).collect();
         self.push(
             FieldErrorReason::NotSupported,
-            format!("Unsupported value: {value:?}: supported values: {}", list.join(", ")),
+            format_args!("Unsupported value: {value:?}: supported values: {}", list.join(", ")),
         );
     }
 
@@ -167,15 +172,20 @@ impl FieldErrors {
 
     /// `Not found: "value"`
     pub fn not_found(&mut self, value: impl fmt::Debug) {
-        self.push(FieldErrorReason::NotFound, format!("Not found: {value:?}"));
+        self.push(FieldErrorReason::NotFound, format_args!("Not found: {value:?}"));
     }
 
     /// Drops errors that the stored version of the object has too, at any list index.
     ///
     /// This allows other changes to an object that was stored under looser rules.
     pub fn forgive(&mut self, stored: &Self) {
+        // The errors that were not recorded may be new ones.
+        if self.is_full() {
+            return;
+        }
         let known: BTreeSet<_> = stored.errors.iter().map(FieldError::without_positions).collect();
         self.errors.retain(|error| !known.contains(&error.without_positions()));
+        self.size_bytes = self.errors.iter().map(FieldError::size_bytes).sum();
     }
 
     /// Returns the errors in the order of the checks.
@@ -188,11 +198,28 @@ impl FieldErrors {
         self.errors.is_empty()
     }
 
+    /// True if further errors are dropped.
+    pub(crate) fn is_full(&self) -> bool {
+        self.errors.len() >= limits::FIELD_ERRORS || self.size_bytes >= limits::ERRORS_SIZE_BYTES
+    }
+
+    /// Returns the number of errors.
+    pub(crate) fn count(&self) -> usize {
+        self.errors.len()
+    }
+
+    /// Keeps only the first errors. There must be at least `count`.
+    pub(crate) fn truncate(&mut self, count: usize) {
+        for error in self.errors.drain(count..) {
+            self.size_bytes -= error.size_bytes();
+        }
+    }
+
     /// Returns an empty collector at the same path.
     pub(crate) fn sibling(&self) -> Self {
         Self {
-            path: self.shown_path().to_owned(),
-            errors: Vec::new(),
+            path: self.path().to_owned(),
+            ..Self::default()
         }
     }
 
@@ -203,18 +230,15 @@ impl FieldErrors {
 
     /// Adds an error that has its own path.
     pub fn add(&mut self, error: FieldError) {
-        if self.errors.len() < limits::FIELD_ERRORS {
+        if !self.is_full() {
+            self.size_bytes += error.size_bytes();
             self.errors.push(error);
         }
     }
 
     /// Returns an error at the current path. Without a path it is about the whole object.
     pub(crate) fn error(&self, reason: FieldErrorReason, message: String) -> FieldError {
-        let field = if self.path.is_empty() {
-            NO_PATH
-        } else {
-            self.shown_path()
-        };
+        let field = if self.path.is_empty() { NO_PATH } else { self.path() };
         let field = field.to_owned();
         FieldError { reason, field, message }
     }
@@ -224,18 +248,21 @@ impl FieldErrors {
         self.errors.iter().any(|error| reasons.contains(&error.reason))
     }
 
-    /// Returns the part of the path that an error shows.
-    fn shown_path(&self) -> &str {
-        &self.path[..self.path.floor_char_boundary(limits::ERROR_PATH_BYTES)]
+    /// Formats the message only if the error is kept.
+    fn push(&mut self, reason: FieldErrorReason, message: impl fmt::Display) {
+        if !self.is_full() {
+            self.add(FieldError {
+                reason,
+                field: self.path().to_owned(),
+                message: message.to_string(),
+            });
+        }
     }
+}
 
-    fn push(&mut self, reason: FieldErrorReason, message: String) {
-        self.add(FieldError {
-            reason,
-            field: self.shown_path().to_owned(),
-            message,
-        });
-    }
+/// Returns the part of a path that an error or warning shows.
+pub(crate) fn shown_path(path: &str) -> &str {
+    &path[..path.floor_char_boundary(limits::ERROR_PATH_BYTES)]
 }
 
 /// Returns the message for a text above its limit.
@@ -251,6 +278,11 @@ pub(crate) fn too_many(count: usize, limit: usize) -> String {
 }
 
 impl FieldError {
+    /// Returns the size of path and message.
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.field.len() + self.message.len()
+    }
+
     /// Returns the error of a part, with the path of the whole before its own.
     pub(crate) fn below(mut self, path: &str) -> Self {
         self.field = match (path, self.field.as_str()) {
@@ -326,5 +358,34 @@ mod tests {
         let mut errors = FieldErrors::default();
         errors.field(&"é".repeat(limits::ERROR_PATH_BYTES), |errors| errors.required(""));
         assert_eq!(errors.into_errors()[0].field.len(), limits::ERROR_PATH_BYTES);
+    }
+
+    #[test]
+    fn errors_above_the_size_limit_are_not_formatted() {
+        struct Unformatted;
+        impl fmt::Debug for Unformatted {
+            fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
+                panic!("formatted")
+            }
+        }
+        let mut errors = FieldErrors::default();
+        errors.forbidden("x".repeat(limits::ERRORS_SIZE_BYTES));
+        errors.invalid(Unformatted, "bad");
+        errors.duplicate(Unformatted);
+        assert_eq!(errors.count(), 1);
+        errors.truncate(0);
+        assert!(!errors.is_full());
+    }
+
+    #[test]
+    fn old_errors_cannot_hide_a_new_one() {
+        let (mut stored, mut errors) = (FieldErrors::default(), FieldErrors::default());
+        stored.index(0, |errors| errors.required(""));
+        for index in 0..limits::FIELD_ERRORS {
+            errors.index(index, |errors| errors.required(""));
+        }
+        errors.forbidden("new");
+        errors.forgive(&stored);
+        assert!(!errors.is_empty());
     }
 }

@@ -37,7 +37,6 @@ mod warnings;
 
 pub use self::{
     columns::{Column, Columns},
-    decoding::embedded::Embedded,
     field_error::{FieldError, FieldErrorReason, FieldErrors},
     openapi::{Dialect, definition},
     ownership::{Node, Ownership},

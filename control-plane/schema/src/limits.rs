@@ -2,7 +2,11 @@
 
 /// Maximum number of validation errors reported for one object.
 pub(crate) const FIELD_ERRORS: usize = 1_000;
-/// Maximum bytes of the path in one of these errors. The rest is cut off, because all errors below a long key repeat it.
+/// Bytes of these errors after which no further one is reported. Each can repeat a long value or a part of the schema.
+pub(crate) const ERRORS_SIZE_BYTES: usize = 1 << 20;
+/// Maximum number of warnings about rules that unchanged values of one object break.
+pub(crate) const RULE_WARNINGS: usize = 32;
+/// Maximum bytes of the path in an error or warning. The rest is cut off, because all errors below a long key repeat it.
 pub(crate) const ERROR_PATH_BYTES: usize = 4 << 10;
 /// Maximum nesting depth of the JSON of a schema. Objects that fit into it nest less deeply than JSON may.
 pub(crate) const SCHEMA_DEPTH: usize = trireme_proto::limits::JSON_DEPTH_MAX;

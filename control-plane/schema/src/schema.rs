@@ -8,11 +8,7 @@ use trireme_cel::Budget;
 use crate::{
     building::{Patterns, build_with},
     checks,
-    decoding::{
-        defaults,
-        embedded::{self, Embedded},
-        nulls, numbers, pruning,
-    },
+    decoding::{defaults, embedded, nulls, numbers, pruning},
     field_error::{FieldErrorReason, FieldErrors},
     node::Node,
     ownership,
@@ -109,9 +105,9 @@ impl Schema {
         defaults::apply(object, &self.0);
     }
 
-    /// Returns the embedded resources of an object. The rules for all objects apply to them too.
-    pub fn embedded<'v>(&self, object: &'v Value) -> Vec<Embedded<'v>> {
-        embedded::find(object, &self.0)
+    /// Calls `check` for each embedded resource of an object. The rules for all objects apply to them too.
+    pub fn validate_embedded(&self, object: &Value, check: ResourceCheck, errors: &mut FieldErrors) {
+        embedded::validate(object, &self.0, check, errors);
     }
 
     /// Validates an object, and returns warnings. `old` is the stored object if there is one: parts that did not change

@@ -222,12 +222,13 @@ impl Applying<'_> {
         let of_type = self.of_type;
         let last = with_fields_above(of_type, last);
         let all = with_fields_above(of_type, &fields_of(of_type, merged));
-        let owned = managers
+        let owned: Vec<&FieldSet> = managers
             .entries
             .values()
             .filter(|managed| managed.api_version == self.change.api_version)
-            .fold(FieldSet::default(), |owned, managed| owned.union(&managed.fields));
-        let owned = with_fields_above(of_type, &owned);
+            .map(|managed| &managed.fields)
+            .collect();
+        let owned = with_fields_above(of_type, &FieldSet::union_of(&owned));
         let left_by = |value: &Value| with_fields_above(of_type, &fields_of(of_type, value));
 
         let pruned = remove(of_type, merged, &last);

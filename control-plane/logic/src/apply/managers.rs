@@ -137,6 +137,7 @@ impl Managers {
         let mut count = updates.len();
         updates.sort();
         let mut first_of_version: BTreeMap<String, ManagerId> = BTreeMap::new();
+        let mut gained: BTreeMap<ManagerId, Vec<FieldSet>> = BTreeMap::new();
         for (_, id) in updates {
             if count <= limits::UPDATE_MANAGERS {
                 break;
@@ -159,11 +160,17 @@ impl Managers {
             {
                 self.entries.insert(bucket.clone(), managed);
             }
-            if let (Some(merged), Some(bucket)) = (self.entries.remove(&id), self.entries.get_mut(&bucket)) {
-                bucket.fields.add(&merged.fields);
+            if let (Some(merged), Some(ancient)) = (self.entries.remove(&id), self.entries.get_mut(&bucket)) {
                 // It is the more recent of the two.
-                bucket.time = merged.time;
+                ancient.time = merged.time;
+                gained.entry(bucket).or_default().push(merged.fields);
                 count -= 1;
+            }
+        }
+        for (bucket, sets) in gained {
+            if let Some(ancient) = self.entries.get_mut(&bucket) {
+                let sets: Vec<&FieldSet> = sets.iter().collect();
+                ancient.fields.add(&FieldSet::union_of(&sets));
             }
         }
     }
@@ -250,14 +257,21 @@ pub(super) fn encode_entry(id: &ManagerId, managed: &Managed) -> ManagedFieldsEn
 
 /// True if the entries differ only in their times.
 pub fn same_but_times(one: &[ManagedFieldsEntry], two: &[ManagedFieldsEntry]) -> bool {
-    let key = |entry: &ManagedFieldsEntry| ManagedFieldsEntry {
-        time: None,
-        ..entry.clone()
-    };
+    fn sorted(entries: &[ManagedFieldsEntry]) -> Vec<([&String; 5], Option<&[u8]>)> {
+        let mut keys = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let names = [
+                &entry.manager,
+                &entry.operation,
+                &entry.api_version,
+                &entry.subresource,
+                &entry.fields_type,
+            ];
+            keys.push((names, entry.fields_v1.is_some().then(|| stored_fields(entry))));
+        }
+        keys.sort_unstable();
+        keys
+    }
     // The order depends on the times, so it is not compared.
-    one.len() == two.len()
-        && one.iter().all(|entry| {
-            let entry = key(entry);
-            two.iter().any(|other| key(other) == entry)
-        })
+    one.len() == two.len() && sorted(one) == sorted(two)
 }

@@ -33,9 +33,10 @@ pub(super) fn merge(of_type: Type, present: &Value, config: &Value) -> Value {
 }
 
 fn merge_fields(of_type: Type, present: &Map<String, Value>, config: &Map<String, Value>) -> Map<String, Value> {
-    let mut merged = present.clone();
+    let kept = present.iter().filter(|(name, _)| !config.contains_key(name.as_str()));
+    let mut merged: Map<String, Value> = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
     for (name, value) in config {
-        let value = match merged.get(name) {
+        let value = match present.get(name) {
             Some(present) => merge(of_type.child(name).1, present, value),
             None => value.clone(),
         };

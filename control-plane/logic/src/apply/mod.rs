@@ -35,7 +35,7 @@ pub use self::{
     applying::{Applied, ApplyError, Config, apply},
     client_side::{APPLIER, CLIENT_SIDE_APPLIER, LAST_APPLIED},
     compare::Comparison,
-    conflict::{Conflict, ConflictCause, Conflicts},
+    conflict::{ConflictCause, Conflicts},
     extract::InvalidConfig,
     managers::{InvalidEntry, Managed, ManagerId, Managers, Operation, same_but_times},
     part::Part,

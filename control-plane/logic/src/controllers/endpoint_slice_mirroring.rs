@@ -18,6 +18,7 @@ use super::{
     },
     endpoints::LEADER,
     names,
+    ownership::most_copies,
 };
 use crate::{
     controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
@@ -26,7 +27,7 @@ use crate::{
         owners,
     },
     kind::metadata_of,
-    limits::ENDPOINTS_PER_SLICE,
+    limits::{ENDPOINTS_PER_SLICE, WRITES_PER_RECONCILE},
     object::ObjectKey,
     world::{Change, World},
 };
@@ -78,7 +79,12 @@ impl Controller for EndpointSliceMirroring {
         let is_copy =
             |slice: &&EndpointSlice| mirrored_by(slice).as_ref() == Some(key) && !owners::is_terminating(*slice);
         let mut writes = Vec::new();
+        // Each slice gets the labels and annotations of its source.
+        let most = source.map_or(WRITES_PER_RECONCILE, |source| most_copies(metadata_of(source)));
         for slice in copies.into_iter().filter(is_copy) {
+            if writes.len() >= most {
+                break;
+            }
             match (wanted.remove(&group_of(slice)), source) {
                 (Some(endpoints), Some(source)) => {
                     let mut changed = slice.clone();
@@ -92,7 +98,7 @@ impl Controller for EndpointSliceMirroring {
             }
         }
         if let Some(source) = source {
-            let new = wanted.into_iter().zip(0..);
+            let new = wanted.into_iter().zip(0..).take(most - writes.len());
             writes.extend(new.map(|(wanted, index)| create(source, wanted, (context.seed, index))));
         }
         let mut events = Vec::new();
@@ -141,18 +147,21 @@ fn wanted(endpoints: &Endpoints) -> (Wanted, usize) {
         let ports: Vec<Port> = subset.ports.iter().map(port).collect();
         let ready = subset.addresses.iter().map(|address| (address, true));
         let others = subset.not_ready_addresses.iter().map(|address| (address, false));
+        let mut by_family: BTreeMap<&str, Vec<Endpoint>> = BTreeMap::new();
         for (address, is_ready) in ready.chain(others) {
             let Ok(ip) = address.ip.parse::<IpAddr>() else { continue };
+            let family = if ip.is_ipv4() { "IPv4" } else { "IPv6" };
+            by_family.entry(family).or_default().push(endpoint(address, is_ready));
+        }
+        for (family, found) in by_family {
             let group = Group {
-                address_type: if ip.is_ipv4() { "IPv4" } else { "IPv6" }.to_owned(),
+                address_type: family.to_owned(),
                 ports: ports.clone(),
             };
             let list = wanted.entry(group).or_default();
-            if list.len() < ENDPOINTS_PER_SLICE {
-                list.push(endpoint(address, is_ready));
-            } else {
-                skipped += 1;
-            }
+            list.extend(found);
+            skipped += list.len().saturating_sub(ENDPOINTS_PER_SLICE);
+            list.truncate(ENDPOINTS_PER_SLICE);
         }
     }
     (wanted, skipped)

@@ -1,5 +1,6 @@
 //! Pods and revisions of workloads: makes pods from templates, and adopts and releases objects.
 
+use prost::Message;
 use trireme_proto::api::{
     core::v1::{Node, Pod, PodTemplateSpec, Taint},
     meta::v1::{LabelSelector, ObjectMeta, OwnerReference, Time},
@@ -12,7 +13,7 @@ use crate::{
         tolerations::{self, NOT_READY, UNREACHABLE},
     },
     kind::{Kind, metadata_of},
-    limits::{EVENTS_PER_RECONCILE, TAINTED_NODE_RECHECK_SECONDS},
+    limits::{COPIES_PER_RECONCILE_BYTES, EVENTS_PER_RECONCILE, TAINTED_NODE_RECHECK_SECONDS, WRITES_PER_RECONCILE},
     object::{Object, ObjectKey},
     world::World,
 };
@@ -36,6 +37,11 @@ pub(super) fn pod_from_template<K: Kind>(owner: &K, template: &PodTemplateSpec, 
         spec: template.spec.clone(),
         status: None,
     }
+}
+
+/// Returns the number of objects that one reconcile may make from a template.
+pub(super) fn most_copies(template: &impl Message) -> usize {
+    (COPIES_PER_RECONCILE_BYTES / template.encoded_len().max(1)).clamp(1, WRITES_PER_RECONCILE)
 }
 
 /// Returns why no pods are made from the template now, and when to look again.

@@ -23,7 +23,7 @@ pub(crate) use self::replicas::{Counts, REPLICA_FAILURE, Replicas};
 use self::{claim::Claim, victims::victims};
 use super::{
     names,
-    ownership::{obstacle, pod_events, pod_from_template},
+    ownership::{most_copies, obstacle, pod_events, pod_from_template},
 };
 use crate::{
     controller::{Action, Context, Controller, EventRecord, EventType, Outcome, Refusal, Write},
@@ -98,7 +98,7 @@ impl<K: Replicas> Controller for Replication<K> {
             context,
             outcome: Outcome::default(),
         };
-        let closed = owners::is_terminating(owner) || world.is_namespace_closed(&key.namespace);
+        let closed = is_closed(world, owner);
         let claim = claim::claim(world, owner, closed, &mut pass.outcome);
         if !closed {
             pass.scale(&claim);
@@ -120,13 +120,8 @@ impl<K: Replicas> Controller for Replication<K> {
         let message = refusal.message_about(&name_prefix(owner));
         let mut changed = owner.clone();
         // The refusal ended the pass before it wrote the status, so the counts are written here.
-        for write in self.reconcile(world, key, context).writes {
-            if let Write::UpdateStatus(object) = write
-                && let Some(reported) = object.downcast_ref::<K>()
-            {
-                changed.set_counts(&reported.counts());
-            }
-        }
+        let claim = claim::claim(world, owner, is_closed(world, owner), &mut Outcome::default());
+        changed.set_counts(&counts_of(owner, &claim, context.now).0);
         if changed.set_failure(Some((reason, &message)), context.now) || changed.counts() != owner.counts() {
             outcome.writes.push(Write::UpdateStatus(Box::new(changed)));
         }
@@ -136,6 +131,11 @@ impl<K: Replicas> Controller for Replication<K> {
             .push(EventRecord::about(owner, EventType::Warning, reason, message));
         outcome
     }
+}
+
+/// True if the owner or its namespace is being deleted.
+fn is_closed<K: Kind>(world: &World, owner: &K) -> bool {
+    owners::is_terminating(owner) || world.is_namespace_closed(&metadata_of(owner).namespace)
 }
 
 /// Returns the name prefix for an owner's pods.
@@ -162,7 +162,7 @@ impl<K: Replicas> Pass<'_, K> {
             } else if let Some(template) = self.owner.template() {
                 match obstacle(self.world, template, self.context.now) {
                     Some((message, until)) => self.wait(message, until),
-                    None => self.create(template, (wanted - have).min(WRITES_PER_RECONCILE)),
+                    None => self.create(template, (wanted - have).min(most_copies(template))),
                 }
             }
         } else if have > wanted {
@@ -227,27 +227,8 @@ impl<K: Replicas> Pass<'_, K> {
 
     /// Writes the status if it changed.
     fn report(&mut self, claim: &Claim<'_>) {
-        let template_labels = self.owner.template().and_then(|template| template.metadata.as_ref());
-        let mut counts = Counts {
-            replicas: count(claim.active.len()),
-            terminating: count(claim.terminating),
-            observed_generation: metadata_of(self.owner).generation,
-            ..Counts::default()
-        };
-        for pod in &claim.active {
-            let labels = &metadata_of(*pod).labels;
-            let full = template_labels
-                .is_none_or(|meta| meta.labels.iter().all(|(name, value)| labels.get(name) == Some(value)));
-            counts.fully_labeled += i32::from(full);
-            counts.ready += i32::from(pods::is_ready(pod));
-            match pods::availability(pod, self.owner.min_ready_seconds(), self.context.now) {
-                Availability::NotReady => {}
-                Availability::Available => counts.available += 1,
-                Availability::From(time) => {
-                    self.outcome.requeue_at = times::earlier(self.outcome.requeue_at, Some(time));
-                }
-            }
-        }
+        let (counts, next_available) = counts_of(self.owner, claim, self.context.now);
+        self.outcome.requeue_at = times::earlier(self.outcome.requeue_at, next_available);
         // With the desired number of pods, an earlier failure to create or delete them is over.
         let has_recovered = self.owner.has_failure() && counts.replicas == self.owner.replicas();
         if counts != self.owner.counts() || has_recovered {
@@ -259,6 +240,31 @@ impl<K: Replicas> Pass<'_, K> {
             self.outcome.writes.push(Write::UpdateStatus(Box::new(owner)));
         }
     }
+}
+
+/// Returns the counts for an owner's status, and the time at which the next pod becomes available.
+fn counts_of<K: Replicas>(owner: &K, claim: &Claim<'_>, now: Time) -> (Counts, Option<Time>) {
+    let template_labels = owner.template().and_then(|template| template.metadata.as_ref());
+    let mut counts = Counts {
+        replicas: count(claim.active.len()),
+        terminating: count(claim.terminating),
+        observed_generation: metadata_of(owner).generation,
+        ..Counts::default()
+    };
+    let mut next_available = None;
+    for pod in &claim.active {
+        let labels = &metadata_of(*pod).labels;
+        let full =
+            template_labels.is_none_or(|meta| meta.labels.iter().all(|(name, value)| labels.get(name) == Some(value)));
+        counts.fully_labeled += i32::from(full);
+        counts.ready += i32::from(pods::is_ready(pod));
+        match pods::availability(pod, owner.min_ready_seconds(), now) {
+            Availability::NotReady => {}
+            Availability::Available => counts.available += 1,
+            Availability::From(time) => next_available = times::earlier(next_available, Some(time)),
+        }
+    }
+    (counts, next_available)
 }
 
 fn count(length: usize) -> i32 {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use prost::Message;
 use trireme_proto::api::{
     core::v1::{Node, Pod, PodResourceClaimStatus},
     meta::v1::ObjectMeta,
@@ -16,9 +17,10 @@ use crate::{
     controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
     facts::{
         device_claims::{self, ClaimUse, NAME_IN_POD, PROTECTION},
-        node_selectors, owners, pods,
+        node_selectors, owners, pods, times,
     },
     kind::{Kind, metadata_of},
+    limits::COPIES_PER_RECONCILE_BYTES,
     object::ObjectKey,
     world::{Change, World},
 };
@@ -58,14 +60,14 @@ impl Controller for ResourceClaimController {
         keys
     }
 
-    fn reconcile(&self, world: &World, key: &ObjectKey, _context: &Context) -> Outcome {
+    fn reconcile(&self, world: &World, key: &ObjectKey, context: &Context) -> Outcome {
         let mut outcome = Outcome::default();
         let is_open = !world.is_namespace_closed(&key.namespace);
         let pod = world
             .get::<Pod>(key)
             .filter(|pod| pods::is_active(pod) && !pods::is_bound(pod));
         if let Some(pod) = pod.filter(|_| is_open) {
-            make_claims(world, pod, &mut outcome);
+            make_claims(world, pod, context, &mut outcome);
         }
         if let Some(claim) = world.get::<ResourceClaim>(key) {
             outcome.writes.extend(settle(world, claim));
@@ -83,12 +85,18 @@ fn add_keys(pod: &Pod, keys: &mut BTreeSet<ObjectKey>) {
 }
 
 /// Makes the claims of a pod's templates, and notes their names in the pod.
-fn make_claims(world: &World, pod: &Pod, outcome: &mut Outcome) {
+fn make_claims(world: &World, pod: &Pod, context: &Context, outcome: &mut Outcome) {
     let key = owners::key_of(pod);
+    let mut created_bytes = 0;
     let mut changed = pod.clone();
     let statuses = &mut changed.status.get_or_insert_default().resource_claim_statuses;
     for (index, used) in (0..).zip(device_claims::claims_of(pod)) {
         let Some(template) = used.template else { continue };
+        if created_bytes >= COPIES_PER_RECONCILE_BYTES {
+            // New claims start no pass for their pod.
+            outcome.requeue_at = Some(times::plus_seconds(context.now, 1));
+            break;
+        }
         let name = used
             .claim
             .map_or_else(|| name_for(pod, &used, index), ToOwned::to_owned);
@@ -112,6 +120,7 @@ fn make_claims(world: &World, pod: &Pod, outcome: &mut Outcome) {
                     continue;
                 };
                 let claim = claim_for(pod, &used, &name, template);
+                created_bytes += claim.encoded_len();
                 outcome.writes.push(Write::Create(Box::new(claim)));
             }
         }

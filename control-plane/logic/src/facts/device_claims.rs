@@ -1,6 +1,6 @@
 //! Claims of pods to devices.
 
-use std::sync::LazyLock;
+use std::{collections::BTreeMap, sync::LazyLock};
 
 use trireme_proto::api::{
     core::v1::Pod,
@@ -32,9 +32,10 @@ pub struct ClaimUse<'a> {
 
 /// Returns the claims that a pod names.
 pub fn claims_of(pod: &Pod) -> impl Iterator<Item = ClaimUse<'_>> {
-    let made = &pods::status(pod).resource_claim_statuses;
-    pods::spec(pod).resource_claims.iter().map(|used| {
-        let status = made.iter().find(|status| status.name == used.name);
+    let statuses = pods::status(pod).resource_claim_statuses.iter();
+    let made: BTreeMap<&str, _> = statuses.rev().map(|status| (status.name.as_str(), status)).collect();
+    pods::spec(pod).resource_claims.iter().map(move |used| {
+        let status = made.get(used.name.as_str()).copied();
         let own = used.resource_claim_name.as_deref();
         ClaimUse {
             name: &used.name,

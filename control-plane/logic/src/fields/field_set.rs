@@ -3,7 +3,7 @@
 //! Membership of a path is independent of the paths below it: a manager can own a list item without owning the item's
 //! fields. The root path, which is the whole object, is never in a set.
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, collections::BTreeMap};
 
 use super::path::PathElement;
 
@@ -135,8 +135,27 @@ impl FieldSet {
         union
     }
 
+    /// Returns the paths that are in any of the sets. Adding many sets one by one would take quadratic time.
+    pub fn union_of(sets: &[&Self]) -> Self {
+        if let [only] = *sets {
+            return only.clone();
+        }
+        let mut by_element: BTreeMap<&PathElement, (bool, Vec<&Self>)> = BTreeMap::new();
+        for (element, node) in sets.iter().flat_map(|set| set.nodes()) {
+            let (member, children) = by_element.entry(element).or_default();
+            *member |= node.member;
+            children.push(&node.children);
+        }
+        let nodes = by_element.into_iter().map(|(element, (member, children))| {
+            let children = Self::union_of(&children);
+            (element.clone(), Node { member, children })
+        });
+        Self { nodes: nodes.collect() }
+    }
+
     /// Adds all paths of another set.
     pub fn add(&mut self, other: &Self) {
+        let mut missing = Vec::new();
         for (element, theirs) in &other.nodes {
             match self.nodes.binary_search_by(|(present, _)| present.cmp(element)) {
                 Ok(index) => {
@@ -144,21 +163,37 @@ impl FieldSet {
                     node.member |= theirs.member;
                     node.children.add(&theirs.children);
                 }
-                Err(index) => self.nodes.insert(index, (element.clone(), theirs.clone())),
+                Err(index) => missing.push((index, (element.clone(), theirs.clone()))),
             }
         }
+        // Single insertions would move the later nodes again for each new one.
+        let Some(mut position) = missing.first().map(|(index, _)| *index) else {
+            return;
+        };
+        let mut later = self.nodes.split_off(position).into_iter();
+        for (index, node) in missing {
+            self.nodes.extend(later.by_ref().take(index.saturating_sub(position)));
+            self.nodes.push(node);
+            position = index;
+        }
+        self.nodes.extend(later);
     }
 
-    /// Returns the paths that are in both sets.
+    /// Returns the paths that are in both sets. The cost follows the smaller set.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
-        self.merge(other, |one, two| match (one, two) {
-            (Some(one), Some(two)) => Node {
-                member: one.member && two.member,
-                children: one.children.intersection(&two.children),
-            },
-            _ => Node::default(),
-        })
+        if self.nodes.len() > other.nodes.len() {
+            return other.intersection(self);
+        }
+        let common = self.nodes.iter().filter_map(|(element, ours)| {
+            let theirs = other.node(element)?;
+            let node = Node {
+                member: ours.member && theirs.member,
+                children: ours.children.intersection(&theirs.children),
+            };
+            Some((element.clone(), node))
+        });
+        Self::from_nodes(common.collect())
     }
 
     /// Returns the paths that are only in this set.
@@ -171,31 +206,30 @@ impl FieldSet {
 
     /// Removes all paths of another set.
     pub fn subtract(&mut self, other: &Self) {
-        for (element, theirs) in &other.nodes {
-            let Ok(index) = self.nodes.binary_search_by(|(present, _)| present.cmp(element)) else {
-                continue;
-            };
-            let node = &mut self.nodes[index].1;
-            node.member &= !theirs.member;
-            node.children.subtract(&theirs.children);
-            if node.is_empty() {
-                self.nodes.remove(index);
+        self.nodes.retain_mut(|(element, node)| {
+            if let Some(theirs) = other.node(element) {
+                node.member &= !theirs.member;
+                node.children.subtract(&theirs.children);
             }
-        }
+            !node.is_empty()
+        });
     }
 
     /// Returns the paths that are neither in `other` nor below a path in `other`.
     #[must_use]
     pub fn difference_below(&self, other: &Self) -> Self {
-        self.merge(other, |one, two| match (one, two) {
-            (Some(_), Some(two)) if two.member => Node::default(),
-            (Some(one), Some(two)) => Node {
-                member: one.member,
-                children: one.children.difference_below(&two.children),
-            },
-            (Some(one), None) => one.clone(),
-            (None, _) => Node::default(),
-        })
+        let left = self.nodes.iter().filter_map(|(element, ours)| {
+            let node = match other.node(element) {
+                Some(theirs) if theirs.member => return None,
+                Some(theirs) => Node {
+                    member: ours.member,
+                    children: ours.children.difference_below(&theirs.children),
+                },
+                None => ours.clone(),
+            };
+            Some((element.clone(), node))
+        });
+        Self::from_nodes(left.collect())
     }
 
     /// Returns the paths at and below one element.
@@ -212,59 +246,26 @@ impl FieldSet {
         self
     }
 
-    /// Returns every path, in order.
+    /// Returns every path, in order. Each has its own copy of the elements above it.
     pub fn paths(&self) -> Vec<Vec<PathElement>> {
-        let mut paths = Vec::new();
-        self.collect_paths(&mut Vec::new(), &mut paths);
+        let mut paths: Vec<Vec<PathElement>> = Vec::new();
+        self.each_path(|path| paths.push(path.iter().copied().cloned().collect()));
         paths
     }
 
-    fn collect_paths(&self, prefix: &mut Vec<PathElement>, paths: &mut Vec<Vec<PathElement>>) {
-        for (element, node) in &self.nodes {
-            prefix.push(element.clone());
-            if node.member {
-                paths.push(prefix.clone());
-            }
-            node.children.collect_paths(prefix, paths);
-            prefix.pop();
-        }
+    /// Calls `visit` with every path, in order.
+    pub(crate) fn each_path(&self, mut visit: impl FnMut(&[&PathElement])) {
+        self.visit_below(&mut Vec::new(), &mut visit);
     }
 
-    /// Walks both trees in parallel. Keeps what `join` returns for the two nodes of an element, unless it is empty.
-    fn merge(&self, other: &Self, join: impl Fn(Option<&Node>, Option<&Node>) -> Node) -> Self {
-        let mut nodes = Vec::new();
-        let mut keep = |element: &PathElement, node: Node| {
-            if !node.is_empty() {
-                nodes.push((element.clone(), node));
+    fn visit_below<'a>(&'a self, prefix: &mut Vec<&'a PathElement>, visit: &mut impl FnMut(&[&PathElement])) {
+        for (element, node) in &self.nodes {
+            prefix.push(element);
+            if node.member {
+                visit(prefix.as_slice());
             }
-        };
-        let (mut ours, mut theirs) = (self.nodes.as_slice(), other.nodes.as_slice());
-        loop {
-            match (ours, theirs) {
-                ([], []) => return Self { nodes },
-                ([(element, node), rest @ ..], []) => {
-                    keep(element, join(Some(node), None));
-                    ours = rest;
-                }
-                ([], [(element, node), rest @ ..]) => {
-                    keep(element, join(None, Some(node)));
-                    theirs = rest;
-                }
-                ([(one, our_node), our_rest @ ..], [(two, their_node), their_rest @ ..]) => match one.cmp(two) {
-                    Ordering::Less => {
-                        keep(one, join(Some(our_node), None));
-                        ours = our_rest;
-                    }
-                    Ordering::Greater => {
-                        keep(two, join(None, Some(their_node)));
-                        theirs = their_rest;
-                    }
-                    Ordering::Equal => {
-                        keep(one, join(Some(our_node), Some(their_node)));
-                        (ours, theirs) = (our_rest, their_rest);
-                    }
-                },
-            }
+            node.children.visit_below(prefix, visit);
+            prefix.pop();
         }
     }
 }
@@ -332,5 +333,19 @@ mod tests {
         let status = PathElement::known("status");
         assert_eq!(all.only(&status), set(&["status", "status.phase"]));
         assert_eq!(all.without(&status), set(&["spec.a"]));
+    }
+
+    #[test]
+    fn added_nodes_get_their_place() {
+        let union = set(&["b", "e", "f", "h"]).union(&set(&["a", "c", "d", "f", "g", "i"]));
+        assert_eq!(union, set(&["a", "b", "c", "d", "e", "f", "g", "h", "i"]));
+    }
+
+    #[test]
+    fn many_sets_are_united_at_once() {
+        let (one, two, three) = (set(&["b.c", "d"]), set(&["b", "a"]), set(&["b.a", "d"]));
+        let all = set(&["a", "b", "b.a", "b.c", "d"]);
+        assert_eq!(FieldSet::union_of(&[&one, &two, &three]), all);
+        assert!(FieldSet::union_of(&[]).is_empty());
     }
 }

@@ -1,11 +1,12 @@
 //! Parses JSON with duplicate fields. The last value wins, and the duplicates are reported.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
 use super::ParseError;
+use crate::limits;
 
 /// Maximum number of duplicates that are reported.
 const TOLD_MAX: usize = trireme_proto::limits::JSON_UNKNOWN_FIELDS_REPORTED_MAX;
@@ -25,9 +26,19 @@ pub fn parse_last_wins(text: &[u8]) -> Result<(Value, Vec<String>), ParseError> 
 struct Place {
     path: String,
     twice: Vec<String>,
+    /// The same paths, for lookups.
+    known: BTreeSet<String>,
 }
 
 impl Place {
+    /// Records that the current field is a duplicate.
+    fn report(&mut self) {
+        let path = &self.path[..self.path.floor_char_boundary(limits::FIELD_PATH_BYTES)];
+        if self.twice.len() < TOLD_MAX && self.known.insert(path.to_owned()) {
+            self.twice.push(path.to_owned());
+        }
+    }
+
     /// Runs `read` with a step appended to the path.
     fn deeper<T>(&mut self, step: fmt::Arguments<'_>, read: impl FnOnce(&mut Self) -> T) -> T {
         let length = self.path.len();
@@ -99,9 +110,8 @@ impl<'de> Visitor<'de> for Seed<'_> {
         let dot = if self.0.path.is_empty() { "" } else { "." };
         while let Some(name) = map.next_key::<String>()? {
             self.0.deeper(format_args!("{dot}{name}"), |place| {
-                if fields.contains_key(&name) && place.twice.len() < TOLD_MAX && !place.twice.contains(&place.path) {
-                    let path = place.path.clone();
-                    place.twice.push(path);
+                if fields.contains_key(&name) {
+                    place.report();
                 }
                 let value = map.next_value_seed(Seed(place))?;
                 fields.insert(name.clone(), value);
@@ -117,7 +127,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::limits;
 
     #[test]
     fn the_last_counts_and_all_are_told() {
@@ -146,5 +155,13 @@ mod tests {
         let again: Vec<String> = many.iter().chain(&many).cloned().collect();
         let (_, twice) = parse_last_wins(format!("{{{}}}", again.join(",")).as_bytes()).expect("JSON");
         assert_eq!(twice.len(), TOLD_MAX);
+    }
+
+    #[test]
+    fn a_long_path_is_cut_off() {
+        let long = "k".repeat(2 * limits::FIELD_PATH_BYTES);
+        let text = format!(r#"{{"{long}":{{"a":1,"a":1,"b":1,"b":1}}}}"#);
+        let (_, twice) = parse_last_wins(text.as_bytes()).expect("JSON");
+        assert_eq!(twice, [&long[..limits::FIELD_PATH_BYTES]]);
     }
 }

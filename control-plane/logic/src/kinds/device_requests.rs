@@ -73,7 +73,8 @@ pub(super) fn validate(devices: &DeviceClaim, errors: &mut FieldErrors) {
         }
     });
     let alternatives = |request: &DeviceRequest| -> Vec<String> {
-        let names = request.first_available.iter();
+        // Each name repeats that of the request. Too many alternatives are an error already.
+        let names = request.first_available.iter().take(DEVICE_ALTERNATIVES);
         names
             .map(|alternative| format!("{}/{}", request.name, alternative.name))
             .collect()

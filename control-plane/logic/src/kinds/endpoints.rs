@@ -184,21 +184,26 @@ fn addresses_cell(subsets: &[EndpointSubset]) -> String {
     if subsets.is_empty() {
         return NONE.into();
     }
-    let mut all = Vec::new();
+    // Each address counts once for each port, so only the first are formatted.
+    let mut first: Vec<String> = Vec::new();
+    let mut count: usize = 0;
     for subset in subsets {
+        count += subset.addresses.len() * subset.ports.len().max(1);
         let ips = subset.addresses.iter().map(|address| &address.ip);
         if subset.ports.is_empty() {
-            all.extend(ips.clone().cloned());
+            let room = SHOWN - first.len();
+            first.extend(ips.clone().take(room).cloned());
         }
         for port in &subset.ports {
-            all.extend(ips.clone().map(|ip| match ip.contains(':') {
+            let room = SHOWN - first.len();
+            first.extend(ips.clone().take(room).map(|ip| match ip.contains(':') {
                 true => format!("[{ip}]:{}", port.port),
                 false => format!("{ip}:{}", port.port),
             }));
         }
     }
-    let shown = all[..all.len().min(SHOWN)].join(",");
-    match all.len() {
+    let shown = first.join(",");
+    match count {
         count if count > SHOWN => format!("{shown} + {} more...", count - SHOWN),
         _ => shown,
     }

@@ -2,6 +2,8 @@
 //!
 //! Usage is charged in the transaction that stores an object; see [`admission::quota`](crate::admission::quota).
 
+use std::collections::BTreeSet;
+
 use trireme_proto::api::{
     core::v1::{ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus, ScopedResourceSelectorRequirement},
     meta::v1::Time,
@@ -117,11 +119,13 @@ impl Kind for ResourceQuota {
 }
 
 fn validate_scopes(spec: &ResourceQuotaSpec, errors: &mut FieldErrors) {
+    let mut seen = BTreeSet::new();
     for scope in &spec.scopes {
         if !SCOPES.contains(&scope.as_str()) {
             errors.invalid(scope, "unsupported scope");
+        } else if seen.insert(scope) {
+            resources_in_scope(scope, spec, errors);
         }
-        resources_in_scope(scope, spec, errors);
     }
     conflicts(spec.scopes.iter().map(String::as_str), errors);
 }
@@ -131,12 +135,14 @@ fn validate_selector(
     spec: &ResourceQuotaSpec,
     errors: &mut FieldErrors,
 ) {
+    let mut seen = BTreeSet::new();
     for requirement in requirements {
         let scope = requirement.scope_name.as_str();
         if !SCOPES.contains(&scope) {
             errors.field("scopeName", |errors| errors.invalid(scope, "unsupported scope"));
+        } else if seen.insert(scope) {
+            resources_in_scope(scope, spec, errors);
         }
-        resources_in_scope(scope, spec, errors);
         validate_operator(requirement, errors);
     }
     conflicts(

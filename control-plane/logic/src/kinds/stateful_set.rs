@@ -1,5 +1,8 @@
 //! StatefulSets: pods with a stable number, name and storage.
 
+use std::collections::BTreeSet;
+
+use prost::Message;
 use trireme_proto::api::{
     apps::v1::{
         RollingUpdateStatefulSetStrategy, StatefulSet, StatefulSetSpec, StatefulSetStatus, StatefulSetUpdateStrategy,
@@ -77,9 +80,18 @@ impl Kind for StatefulSet {
 
     fn validate_create(&self, errors: &mut FieldErrors) {
         // Claim templates never change later, and older ones might break today's rules.
-        let claims = self.spec.iter().flat_map(|spec| &spec.volume_claim_templates);
+        let Some(spec) = &self.spec else { return };
+        let claims = &spec.volume_claim_templates;
+        if let Some(most_bytes) = limits::CLAIM_LABELS_BYTES.checked_div(claims.len())
+            && spec.selector.as_ref().map_or(0, Message::encoded_len) > most_bytes
+        {
+            errors.field("spec.selector", |errors| errors.too_long(most_bytes));
+        }
         errors.field("spec.volumeClaimTemplates", |errors| {
-            for (index, claim) in claims.enumerate() {
+            if claims.len() > limits::CLAIM_TEMPLATES {
+                return errors.too_many(claims.len(), limits::CLAIM_TEMPLATES);
+            }
+            for (index, claim) in claims.iter().enumerate() {
                 let spec = claim.spec.clone().unwrap_or_default();
                 errors.index(index, |errors| {
                     errors.field("spec", |errors| persistent_volume_claim::validate_spec(&spec, errors));
@@ -234,13 +246,14 @@ fn validate_spec(spec: &StatefulSetSpec, errors: &mut FieldErrors) {
 /// Returns the template as the pods will have it. Volumes for claims replace those of the same name.
 fn with_claims(mut template: PodTemplateSpec, claims: &[PersistentVolumeClaim]) -> PodTemplateSpec {
     let spec = template.spec.get_or_insert_default();
-    for claim in claims {
-        let name = claim
-            .metadata
-            .as_ref()
-            .map(|meta| meta.name.clone())
-            .unwrap_or_default();
-        spec.volumes.retain(|volume| volume.name != name);
+    let name_of = |claim: &PersistentVolumeClaim| claim.metadata.as_ref().map(|meta| meta.name.clone());
+    let all = claims.iter().map(|claim| name_of(claim).unwrap_or_default());
+    let mut open: BTreeSet<String> = all.clone().collect();
+    spec.volumes.retain(|volume| !open.contains(&volume.name));
+    for name in all {
+        if !open.remove(&name) {
+            continue;
+        }
         let source = PersistentVolumeClaimVolumeSource {
             claim_name: name.clone(),
             read_only: false,

@@ -249,3 +249,20 @@ fn external_addresses_belong_to_administrators() {
     let addresses = |node: Node| node.status.unwrap().addresses;
     assert_eq!(addresses(stored), addresses(with_addresses("10.0.0.2", "192.0.2.1")));
 }
+
+#[test]
+fn a_node_has_a_limited_number_of_addresses() {
+    let address = |number: usize| NodeAddress {
+        r#type: "InternalIP".to_owned(),
+        address: format!("10.0.0.{number}"),
+    };
+    let reported = Node {
+        status: Some(NodeStatus {
+            addresses: (0..=ADDRESSES_PER_NODE).map(address).collect(),
+            ..NodeStatus::default()
+        }),
+        ..Node::default()
+    };
+    let stored = super::status(&NodeStatus::default(), &reported);
+    assert_eq!(stored.addresses.len(), ADDRESSES_PER_NODE);
+}

@@ -1,7 +1,8 @@
 //! Applies JSON patches (RFC 6902) one operation at a time, with limits for each.
 //!
 //! Repeated `copy` operations can double an object each time. So the total size of all copies and the depth of an
-//! inserted value are checked before each operation (invariant I9).
+//! inserted value are checked before each operation (invariant I9). An insertion or removal shifts the rest of its list,
+//! so the shifted items are counted too.
 
 use json_patch::{CopyOperation, MoveOperation, PatchErrorKind, PatchOperation};
 use serde_json::Value;
@@ -18,11 +19,14 @@ pub(super) fn apply(current: &Value, patch: Value) -> Result<Value, PatchError> 
         return Err(PatchError::TooManyOperations(operations.len()));
     }
     let mut patched = current.clone();
-    let mut copied_bytes = 0;
+    let (mut copied_bytes, mut shifted_items) = (0, 0);
     for (index, operation) in operations.into_iter().enumerate() {
         let operation: PatchOperation = serde_json::from_value(operation)
             .map_err(|error| PatchError::Malformed(format!("operation {index}: {error}")))?;
         bound(&patched, &operation, &mut copied_bytes)?;
+        if let PatchOperation::Move(moved) = &operation {
+            shifted_items += items_from(&patched, moved.from.as_str());
+        }
         // This is a copy, so an error in the middle has no effect.
         json_patch::patch_unsafe(&mut patched, std::slice::from_ref(&operation)).map_err(|error| {
             let why = describe(index, &operation, &error.kind);
@@ -32,8 +36,27 @@ pub(super) fn apply(current: &Value, patch: Value) -> Result<Value, PatchError> 
                 PatchError::DoesNotApply(why)
             }
         })?;
+        // Counted afterwards, because the removal of a `move` can change the list that its path refers to.
+        if !matches!(operation, PatchOperation::Replace(_) | PatchOperation::Test(_)) {
+            shifted_items += items_from(&patched, operation.path().as_str());
+        }
+        if shifted_items > limits::PATCH_SHIFTED_ITEMS {
+            return Err(PatchError::Malformed(format!(
+                "its operations shift more than {} list items; replace the whole list",
+                limits::PATCH_SHIFTED_ITEMS
+            )));
+        }
     }
     Ok(patched)
+}
+
+/// Returns the number of items from a path to the end of its list; 0 if the path names no list item.
+fn items_from(object: &Value, path: &str) -> usize {
+    let (parent, index) = path.rsplit_once('/').unwrap_or_default();
+    match (object.pointer(parent), index.parse::<usize>()) {
+        (Some(Value::Array(items)), Ok(index)) => items.len().saturating_sub(index),
+        _ => 0,
+    }
 }
 
 /// Rejects an operation that would make the object too large or too deep.
@@ -163,5 +186,20 @@ mod tests {
         };
         assert!(there_and_back("/c").is_ok());
         assert!(matches!(there_and_back("/b/c"), Err(PatchError::CopiesTooMuch)));
+    }
+
+    #[test]
+    fn shifted_items_are_bounded() {
+        let current = json!({"a": vec![0; limits::PATCH_SHIFTED_ITEMS / 1_000]});
+        let moves = |from: &str, count: usize| {
+            let operation = json!({"op": "move", "from": from, "path": "/a/-"});
+            apply(&current, Value::Array(vec![operation; count]))
+        };
+        assert!(moves("/a/0", 1_000).is_ok());
+        assert!(matches!(moves("/a/0", 1_001), Err(PatchError::Malformed(_))));
+        assert!(moves("/a/19999", 1_001).is_ok());
+        let insertion = json!({"op": "add", "path": "/a/0", "value": 0});
+        let inserted = apply(&current, Value::Array(vec![insertion; 1_000]));
+        assert!(matches!(inserted, Err(PatchError::Malformed(_))));
     }
 }

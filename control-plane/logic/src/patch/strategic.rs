@@ -181,29 +181,7 @@ fn merge_lists(
         }
     }
     items.retain(|(key, _)| !deleted.contains(key));
-    let mut changed = BTreeSet::new();
-    let mut places: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    for (place, (key, _)) in items.iter().enumerate() {
-        places.entry(key.clone()).or_default().push(place);
-    }
-    for (key, item) in &kept {
-        let of_key = places.entry(key.clone()).or_default();
-        if of_key.len() > 1 || of_key.iter().any(|place| changed.contains(place)) {
-            let sizes = of_key.iter().map(|place| json::value_size(&items[*place].1));
-            *reread += sizes.sum::<usize>();
-            if *reread > limits::PATCH_REREAD_BYTES {
-                return Err(malformed(format_args!("too many items of a list have the key {key}")));
-            }
-        }
-        let place = place_for(rule, item, of_key, &items, &changed).unwrap_or_else(|| {
-            items.push((key.clone(), Value::Null));
-            of_key.push(items.len() - 1);
-            items.len() - 1
-        });
-        let present = std::mem::take(&mut items[place].1);
-        items[place].1 = merge_items(rule, present, item, reread)?;
-        changed.insert(place);
-    }
+    merge_kept(rule, &mut items, &kept, reread)?;
 
     let patch_order = match order {
         Some(order) => order.iter().map(key).collect::<Result<Vec<_>, _>>()?,
@@ -215,32 +193,108 @@ fn merge_lists(
     Ok(Value::Array(in_order(items, &patch_order, &before)))
 }
 
+/// Merges the items of a patch into a list, one after the other. New items are appended.
+fn merge_kept(
+    rule: &FieldRule,
+    items: &mut Vec<(String, Value)>,
+    kept: &[(String, &Value)],
+    reread: &mut usize,
+) -> Result<(), PatchError> {
+    let (mut unchanged, mut changed) = (Places::default(), Places::default());
+    for (place, (key, item)) in items.iter().enumerate() {
+        unchanged.insert(key, further_keys(rule, item), place);
+    }
+    for (key, patch) in kept {
+        let further = further_keys(rule, patch);
+        let place = place_for(key, further.as_deref(), &unchanged, &changed).unwrap_or_else(|| {
+            items.push((key.clone(), Value::Null));
+            items.len() - 1
+        });
+        let item = &mut items[place].1;
+        let is_repeated = changed.contains(key, place);
+        if !is_repeated {
+            unchanged.remove(key, further_keys(rule, item), place);
+        } else if reads_list(rule.message, patch) {
+            *reread += json::value_size(item);
+            if *reread > limits::PATCH_REREAD_BYTES {
+                return Err(malformed(format_args!("too many items of a list have the key {key}")));
+            }
+        }
+        let present = std::mem::take(item);
+        *item = merge_items(rule, present, patch, reread)?;
+        if !is_repeated {
+            changed.insert(key, further_keys(rule, item), place);
+        }
+    }
+    Ok(())
+}
+
+/// Finds the indexes of list items by merge key and [`further_keys`]. `None` stands for any further keys.
+#[derive(Default)]
+struct Places(BTreeSet<(String, Option<String>, usize)>);
+
+impl Places {
+    fn insert(&mut self, key: &str, further: Option<String>, place: usize) {
+        if further.is_some() {
+            self.0.insert((key.to_owned(), further, place));
+        }
+        self.0.insert((key.to_owned(), None, place));
+    }
+
+    fn remove(&mut self, key: &str, further: Option<String>, place: usize) {
+        if further.is_some() {
+            self.0.remove(&(key.to_owned(), further, place));
+        }
+        self.0.remove(&(key.to_owned(), None, place));
+    }
+
+    fn contains(&self, key: &str, place: usize) -> bool {
+        self.0.contains(&(key.to_owned(), None, place))
+    }
+
+    fn first(&self, key: &str, further: Option<&str>) -> Option<usize> {
+        let entry = |place: usize| (key.to_owned(), further.map(str::to_owned), place);
+        let mut found = self.0.range(entry(0)..=entry(usize::MAX));
+        found.next().map(|(_, _, place)| *place)
+    }
+}
+
+/// Returns the keys that an item has besides its merge key, as text. Returns `None` for a list with only one key.
+fn further_keys(rule: &FieldRule, item: &Value) -> Option<String> {
+    match &rule.list {
+        ListRule::ByKey { merge_key, all_keys } if all_keys.len() > 1 => {
+            let names = all_keys.iter().copied().filter(|name| name != merge_key);
+            let given = names.filter_map(|name| item.get(name).map(|value| format!("{name}={value},")));
+            Some(given.collect())
+        }
+        _ => None,
+    }
+}
+
 /// Returns the index of the item that a patch item changes, or `None` for a new item.
 ///
 /// Several items can have the same merge key and differ in other keys. The choice is an item with equal values for all
 /// keys, else an item that the patch has not changed yet, because keys can change too, else an item without
 /// contradicting keys.
-fn place_for(
-    rule: &FieldRule,
-    patch: &Value,
-    of_key: &[usize],
-    items: &[(String, Value)],
-    changed: &BTreeSet<usize>,
-) -> Option<usize> {
-    let further_keys = match &rule.list {
-        ListRule::ByKey { all_keys, .. } if all_keys.len() > 1 => *all_keys,
-        _ => return of_key.first().copied(),
-    };
-    let find = |is_meant: &dyn Fn(usize) -> bool| of_key.iter().copied().find(|place| is_meant(*place));
-    let is_same = |place: usize| further_keys.iter().all(|key| patch.get(key) == items[place].1.get(key));
-    let fits = |place: usize| {
-        let mut given = further_keys.iter().filter_map(|key| Some((key, patch.get(key)?)));
-        given.all(|(key, value)| items[place].1.get(key) == Some(value))
-    };
-    let is_unchanged = |place: usize| !changed.contains(&place);
-    find(&|place| is_unchanged(place) && is_same(place))
-        .or_else(|| find(&is_unchanged))
-        .or_else(|| find(&fits))
+fn place_for(key: &str, further: Option<&str>, unchanged: &Places, changed: &Places) -> Option<usize> {
+    if further.is_none() {
+        return changed.first(key, None).or_else(|| unchanged.first(key, None));
+    }
+    unchanged
+        .first(key, further)
+        .or_else(|| unchanged.first(key, None))
+        .or_else(|| changed.first(key, further.filter(|text| !text.is_empty())))
+}
+
+/// True if merging a patch reads a whole list of the object. The cost of all other patches depends only on their size.
+fn reads_list(schema: Schema, patch: &Value) -> bool {
+    patch.as_object().is_some_and(|fields| {
+        !list_fields_with_directives(fields).is_empty()
+            || fields.iter().any(|(name, value)| {
+                let rule = field_rule(schema, name);
+                !matches!(rule.list, ListRule::Replace) || reads_list(rule.message, value)
+            })
+    })
 }
 
 /// Merges one list item.

@@ -4,7 +4,7 @@
 //! Bindings change the rows at once. The next pass reads these nodes again, whether the bindings were written or not.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     sync::{Arc, LazyLock},
 };
 
@@ -37,6 +37,8 @@ pub(super) struct Nodes {
     places: HashMap<Box<str>, usize>,
     images: Images,
     topologies: Vec<Topology>,
+    /// Keys of the labels that any node has, or had since all were read.
+    label_keys: HashSet<String>,
     /// Number of the latest change of a node in the world that the rows show.
     shown: u64,
     /// Places that differ from the world, because a pass assigned pods to them.
@@ -99,8 +101,10 @@ impl Nodes {
         let names = self.rows.iter().enumerate();
         self.places = names.map(|(place, row)| (row.name().into(), place)).collect();
         self.images.clear();
+        self.label_keys.clear();
         for row in &self.rows {
             self.images.add(as_node(&*row.node));
+            row.add_label_keys(&mut self.label_keys);
         }
         self.topologies.clear();
         self.dropped_changes += self.changes.len();
@@ -118,6 +122,7 @@ impl Nodes {
             row.usage = usage_of(world, row.name());
         } else {
             let before = std::mem::replace(row, Row::new(world, Arc::clone(node)));
+            row.add_label_keys(&mut self.label_keys);
             let is_same = |key: &String| before.node.metadata().labels.get(key) == row.node.metadata().labels.get(key);
             self.topologies.retain(|topology| is_same(&topology.key));
             let (before, after) = (as_node(&*before.node), as_node(&*row.node));
@@ -190,6 +195,8 @@ impl Nodes {
 
     /// Returns the number of a label's topology, for [`domain`](Self::domain). It is valid for one pass.
     pub(super) fn topology(&mut self, key: &str) -> usize {
+        // Pods can name any number of labels. Those that no node has share one topology.
+        let key = if self.label_keys.contains(key) { key } else { "" };
         if let Some(known) = self.topologies.iter().position(|topology| topology.key == key) {
             return known;
         }
@@ -234,6 +241,14 @@ impl Row {
 
     fn name(&self) -> &str {
         &self.node.metadata().name
+    }
+
+    fn add_label_keys(&self, keys: &mut HashSet<String>) {
+        for key in self.node.metadata().labels.keys() {
+            if !keys.contains(key) {
+                keys.insert(key.clone());
+            }
+        }
     }
 
     fn state<'a>(&'a self, given_devices: &'a GivenDevices) -> NodeState<'a> {

@@ -352,6 +352,9 @@ impl Harness {
                 self.view.node_health.noticed(node, self.monotonic_ms, kind);
             }
             self.scheduler.observe(&change);
+            if change.is_only_pod_version() {
+                return true;
+            }
             for (controller, queue) in self.controllers.iter().zip(&mut self.queues) {
                 let mut keys = BTreeSet::new();
                 controller.keys_for(&change, &self.view, &mut keys);
@@ -395,6 +398,7 @@ impl Harness {
             }
             None => self.queues[index].timers.remove(&key),
         };
+        let is_outdated = outcome.writes.iter().any(|write| self.deletes_changed_pod(write));
         let result = self.execute(outcome);
         let result = result.and(self.skipped.pop().map_or(Ok(()), |refusal| Err(Some(refusal))));
         if let Err(Some(refusal)) = &result {
@@ -407,6 +411,9 @@ impl Harness {
         match result {
             Ok(()) => {
                 queue.refusals.remove(&key);
+                if is_outdated {
+                    queue.due.insert(key);
+                }
             }
             Err(None) => {
                 queue.due.insert(key);
@@ -420,6 +427,23 @@ impl Harness {
             }
         }
         true
+    }
+
+    /// True if the write deletes an older version of a pod. As in the control plane, its key is reconciled again.
+    fn deletes_changed_pod(&self, write: &Write) -> bool {
+        let Write::Delete {
+            info,
+            key,
+            resource_version,
+            ..
+        } = write
+        else {
+            return false;
+        };
+        let is_changed = |pod: &Pod| metadata_of(pod).resource_version != *resource_version;
+        info.kind == Pod::INFO.kind
+            && !resource_version.is_empty()
+            && self.store.get::<Pod>(key).is_some_and(is_changed)
     }
 
     fn schedule(&mut self) -> bool {

@@ -112,6 +112,9 @@ fn namespace(info: &KindInfo, namespace: &str, errors: &mut FieldErrors) {
 }
 
 fn owner_references(owners: &[OwnerReference], errors: &mut FieldErrors) {
+    if owners.len() > limits::OWNER_REFERENCES {
+        return errors.too_many(owners.len(), limits::OWNER_REFERENCES);
+    }
     let mut controller: Option<&OwnerReference> = None;
     for (index, owner) in owners.iter().enumerate() {
         errors.index(index, |errors| owner_reference(owner, errors));

@@ -131,6 +131,8 @@ fn names_others(volume: &Volume) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use serde_json::json;
     use trireme_proto::json::{decode_value, encode_value};
 
@@ -138,7 +140,7 @@ mod tests {
     use crate::{
         admission::usage_of,
         testing::mk_pod,
-        world::{PodRequest, Resources},
+        world::{Mutation, PodRequest, Resources, World},
     };
 
     #[test]
@@ -213,6 +215,36 @@ mod tests {
         assert_eq!(asked, PodRequest::of(&whole));
         assert_ne!(asked.resources, Resources::default());
         assert_eq!(usage_of(&excerpt), usage_of(&whole));
+    }
+
+    #[test]
+    fn a_change_outside_the_excerpt_is_only_a_new_version() {
+        let is_only_version = |edit: fn(&mut Pod)| {
+            let mut pod = mk_pod("default", "web");
+            take_excerpt(&mut pod);
+            let mut world = World::new();
+            let created = world.apply(Mutation::Put(Arc::new(pod.clone())), 1).unwrap();
+            assert!(!created.is_only_pod_version());
+            edit(&mut pod);
+            pod.metadata.as_mut().unwrap().resource_version = "next".into();
+            take_excerpt(&mut pod);
+            let changed = world.apply(Mutation::Put(Arc::new(pod)), 2).unwrap();
+            changed.is_only_pod_version()
+        };
+        assert!(is_only_version(|pod| annotate(pod, "example.com/notes")));
+        assert!(!is_only_version(|pod| annotate(pod, DELETION_COST)));
+        assert!(!is_only_version(|pod| pod.metadata.as_mut().unwrap().labels.clear()));
+        assert!(!is_only_version(
+            |pod| pod.spec.as_mut().unwrap().node_name = "n1".into()
+        ));
+        assert!(!is_only_version(
+            |pod| pod.status.get_or_insert_default().phase = "Failed".into()
+        ));
+    }
+
+    fn annotate(pod: &mut Pod, name: &str) {
+        let annotations = &mut pod.metadata.as_mut().unwrap().annotations;
+        annotations.insert(name.to_owned(), "1".to_owned());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use trireme_cel::Budget;
 use crate::{
     decoding::{
         OBJECT_FIELDS,
-        embedded::{find, prune_metadata},
+        embedded::{self, prune_metadata},
         pruning,
     },
     field_error::FieldErrors,
@@ -94,13 +94,7 @@ impl<'n> Checker<'n> {
             errors.invalid(Shown(default), "must not have unknown fields");
         }
         let mut found = errors.sibling();
-        for embedded in find(default, node) {
-            if embedded.path.is_empty() {
-                (self.check_resource)(embedded.object, &mut found);
-            } else {
-                found.field(&embedded.path, |errors| (self.check_resource)(embedded.object, errors));
-            }
-        }
+        embedded::validate(default, node, self.check_resource, &mut found);
         self.constraints(node, default, &mut found);
         errors.append(found);
     }

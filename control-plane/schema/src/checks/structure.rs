@@ -2,7 +2,11 @@
 
 use serde_json::Value;
 
-use crate::{building::Patterns, field_error::FieldErrors, props::Props};
+use crate::{
+    building::Patterns,
+    field_error::{FieldErrors, shown_path},
+    props::Props,
+};
 
 /// Position of a schema in the whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -238,6 +242,7 @@ fn complete_combinations(
 }
 
 fn complete(props: Props<'_>, declared: Option<Props<'_>>, declared_path: &str, path: &str, errors: &mut FieldErrors) {
+    let (declared_path, path) = (shown_path(declared_path), shown_path(path));
     let Some(declaration) = declared else {
         let mut missing = FieldErrors::default();
         missing.field(declared_path, |errors| {

@@ -2,59 +2,41 @@
 
 use std::fmt::Write as _;
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 use trireme_proto::{
     api::meta::v1::ObjectMeta,
     json::{decode_value, encode_value},
+    limits::JSON_UNKNOWN_FIELDS_REPORTED_MAX,
 };
 
-use crate::node::Node;
+use crate::{
+    field_error::{FieldErrors, shown_path},
+    node::Node,
+    schema::ResourceCheck,
+};
 
-/// Object within a custom resource.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Embedded<'v> {
-    /// Path from the whole object on, such as `spec.template`.
-    pub path: String,
-    /// Fields of the object.
-    pub object: &'v Map<String, Value>,
-}
-
-/// Returns all embedded resources in a value.
-pub(crate) fn find<'v>(value: &'v Value, node: &Node) -> Vec<Embedded<'v>> {
-    let mut found = Vec::new();
-    collect(value, node, &mut String::new(), &mut found);
-    found
-}
-
-fn collect<'v>(value: &'v Value, node: &Node, path: &mut String, found: &mut Vec<Embedded<'v>>) {
+/// Calls `check` for each embedded resource in a value, with the path of the resource.
+pub(crate) fn validate(value: &Value, node: &Node, check: ResourceCheck, errors: &mut FieldErrors) {
     if !node.contents.embedded {
         return;
     }
-    let length = path.len();
     match value {
         Value::Object(fields) => {
             if node.embedded {
-                let path = path.clone();
-                found.push(Embedded { path, object: fields });
+                check(fields, errors);
             }
             for (name, value) in fields {
                 if let Some(node) = node.property(name) {
-                    enter(path, name);
-                    collect(value, node, path, found);
+                    errors.field(name, |errors| validate(value, node, check, errors));
                 } else if let Some(node) = node.values() {
-                    // Writing to a string cannot fail.
-                    let _ = write!(path, "[{name}]");
-                    collect(value, node, path, found);
+                    errors.index(name, |errors| validate(value, node, check, errors));
                 }
-                path.truncate(length);
             }
         }
         Value::Array(items) => {
-            for (index, item) in items.iter().enumerate() {
-                if let Some(node) = &node.items {
-                    let _ = write!(path, "[{index}]");
-                    collect(item, node, path, found);
-                    path.truncate(length);
+            if let Some(node) = &node.items {
+                for (index, item) in items.iter().enumerate() {
+                    errors.index(index, |errors| validate(item, node, check, errors));
                 }
             }
         }
@@ -79,7 +61,9 @@ fn prune_below(value: &mut Value, node: &Node, path: &mut String, unknown: &mut 
                 enter(path, name);
                 if node.embedded && name == "metadata" {
                     if let Some(paths) = prune_one(value) {
-                        unknown.extend(paths.iter().map(|field| format!("{path}.{field}")));
+                        let room = JSON_UNKNOWN_FIELDS_REPORTED_MAX.saturating_sub(unknown.len());
+                        let shown = shown_path(path);
+                        unknown.extend(paths.iter().take(room).map(|field| format!("{shown}.{field}")));
                     }
                 } else if let Some(node) = node.field(name) {
                     prune_below(value, node, path, unknown);
@@ -139,10 +123,15 @@ mod tests {
     #[test]
     fn resources_are_found_at_any_place() {
         let value = json!({"pods": [{"kind": "Pod"}, 5], "map": {"k": {}}});
-        let found = find(&value, &node());
-        let paths: Vec<&str> = found.iter().map(|found| found.path.as_str()).collect();
-        assert_eq!(paths, ["map[k]", "pods[0]"]);
-        assert_eq!(found[1].object["kind"], "Pod");
+        let mut errors = FieldErrors::default();
+        validate(
+            &value,
+            &node(),
+            |object, errors| errors.forbidden(object.len()),
+            &mut errors,
+        );
+        let found: Vec<String> = errors.into_errors().iter().map(ToString::to_string).collect();
+        assert_eq!(found, ["map[k]: Forbidden: 0", "pods[0]: Forbidden: 1"]);
     }
 
     #[test]
@@ -154,5 +143,13 @@ mod tests {
         assert_eq!(unknown, ["pods[0].metadata.foo"]);
         let expected = json!({"pods": [{"metadata": {"name": "a"}, "spec": {"b": 1}}, {"metadata": {"labels": "x"}}]});
         assert_eq!(value, expected);
+    }
+
+    #[test]
+    fn unknown_fields_have_a_limit() {
+        let pods = vec![json!({"metadata": {"foo": 1}}); 2 * JSON_UNKNOWN_FIELDS_REPORTED_MAX];
+        let mut unknown = Vec::new();
+        prune_metadata(&mut json!({ "pods": pods }), &node(), &mut unknown);
+        assert_eq!(unknown.len(), JSON_UNKNOWN_FIELDS_REPORTED_MAX);
     }
 }

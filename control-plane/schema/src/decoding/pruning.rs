@@ -6,7 +6,10 @@ use serde_json::{Map, Value};
 use trireme_proto::limits::JSON_UNKNOWN_FIELDS_REPORTED_MAX;
 
 use super::OBJECT_FIELDS;
-use crate::node::{Additional, Node};
+use crate::{
+    field_error::shown_path,
+    node::{Additional, Node},
+};
 
 /// Removes unknown fields of an object, and returns their paths, sorted.
 ///
@@ -77,7 +80,7 @@ impl Pruner {
         if self.unknown.len() < JSON_UNKNOWN_FIELDS_REPORTED_MAX {
             let length = self.path.len();
             self.enter(name);
-            self.unknown.push(self.path.clone());
+            self.unknown.push(shown_path(&self.path).to_owned());
             self.path.truncate(length);
         }
     }
@@ -210,5 +213,13 @@ mod tests {
         let value = json!({"pod": {"kind": "Pod", "metadata": {"a": 1}, "spec": {"b": 1}, "status": {}}});
         let expected = json!({"pod": {"kind": "Pod", "metadata": {"a": 1}, "spec": {}}});
         check(&schema, value, &expected, &["pod.spec.b", "pod.status"]);
+    }
+
+    #[test]
+    fn a_long_path_is_cut_off() {
+        let schema = json!({"type": "object", "additionalProperties": {"type": "object"}});
+        let long = "k".repeat(2 * crate::limits::ERROR_PATH_BYTES);
+        let (value, expected) = (json!({ long.as_str(): {"a": 1} }), json!({ long.as_str(): {} }));
+        check(&schema, value, &expected, &[&long[..crate::limits::ERROR_PATH_BYTES]]);
     }
 }

@@ -8,7 +8,7 @@ use trireme_cel::{Bindings, Budget, DataType, EvaluationError, Program, Value as
 use super::{OLD_SELF, Rule, Rules, SELF};
 use crate::{
     field_error::{FieldError, FieldErrorReason, FieldErrors},
-    field_path,
+    field_path, limits,
     node::{Node, ValueType},
     text,
     validation::correlation::Old,
@@ -66,7 +66,7 @@ impl<'v> Pair<'v> {
     }
 }
 
-/// No further rules run, because the budget is spent.
+/// No further rules run, because the budget is spent or there are enough errors.
 struct Stop;
 
 struct Evaluation<'a> {
@@ -144,6 +144,9 @@ impl Evaluation<'_> {
             return Ok(());
         };
         for rule in &rules.rules {
+            if self.errors.is_full() {
+                return Err(Stop);
+            }
             let compiled = rule.compiled(data_type);
             let program = match &compiled.program {
                 Ok(program) => program,
@@ -170,11 +173,12 @@ impl Evaluation<'_> {
                 Some(Ok(program)) => self.message(node, rule, program, &bindings)?,
                 Some(Err(_)) | None => None,
             };
-            let error = self.failure(node, rule, value, message);
-            if !compiled.uses_old_self && pair.is_some_and(Pair::is_same) {
-                self.warnings.push(error.to_string());
-            } else {
+            if compiled.uses_old_self || !pair.is_some_and(Pair::is_same) {
+                let error = self.failure(node, rule, value, message);
                 self.errors.add(error);
+            } else if self.warnings.len() < limits::RULE_WARNINGS {
+                let error = self.failure(node, rule, value, message);
+                self.warnings.push(error.to_string());
             }
         }
         Ok(())
@@ -256,13 +260,12 @@ impl Evaluation<'_> {
             FieldErrorReason::Duplicate => format!("Duplicate value{shown}"),
             _ => format!("Invalid value{shown}: {detail}"),
         };
-        let length = match field_path::resolve(&rule.field_path, node, true) {
-            Ok(path) if !path.text.is_empty() => self.errors.enter_field(&path.text),
-            _ => self.errors.path().len(),
-        };
-        let error = self.errors.error(rule.reason, message);
-        self.errors.leave(length);
-        error
+        match field_path::resolve(&rule.field_path, node, true) {
+            Ok(path) if !path.text.is_empty() => self
+                .errors
+                .field(&path.text, |errors| errors.error(rule.reason, message)),
+            _ => self.errors.error(rule.reason, message),
+        }
     }
 
     /// Reports a rule that cannot be evaluated, with the type of the value instead of the value.

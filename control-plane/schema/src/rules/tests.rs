@@ -215,3 +215,12 @@ fn the_budget_is_that_of_the_object() {
     assert_eq!(errors.len(), 1, "{errors:?}");
     assert!(errors[0].ends_with(expected), "{errors:?}");
 }
+
+#[test]
+fn warnings_have_a_limit() {
+    let items = json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self > 0"}]});
+    let schema = json!({"type": "object", "properties": {"f": {"type": "array", "items": items}}});
+    let object = json!({"f": vec![0; 2 * crate::limits::RULE_WARNINGS]});
+    let (errors, warnings) = evaluated(&schema, &object, Some(&object));
+    assert_eq!((errors.len(), warnings.len()), (0, crate::limits::RULE_WARNINGS));
+}

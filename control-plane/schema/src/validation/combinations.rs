@@ -6,13 +6,13 @@ use serde_json::Value;
 
 use super::{Validator, correlation::Old};
 use crate::{
-    field_error::FieldError,
+    field_error::{FieldErrors, shown_path},
     node::{Constraints, Node},
 };
 
 /// Result of one of several schemas.
 struct Attempt {
-    errors: Vec<FieldError>,
+    errors: FieldErrors,
     passed_checks: usize,
 }
 
@@ -30,7 +30,10 @@ impl Validator {
         if let Some(not) = &constraints.not
             && self.attempt(not, value, old).errors.is_empty()
         {
-            self.push_unplaced(&format!("{:?} must not validate the schema (not)", self.path));
+            self.push_unplaced(&format!(
+                "{:?} must not validate the schema (not)",
+                shown_path(&self.path)
+            ));
         }
     }
 
@@ -44,7 +47,10 @@ impl Validator {
             }
             keep_better(&mut best, attempt);
         }
-        self.push_unplaced(&format!("{:?} must validate at least one schema (anyOf)", self.path));
+        self.push_unplaced(&format!(
+            "{:?} must validate at least one schema (anyOf)",
+            shown_path(&self.path)
+        ));
         self.merge(best);
     }
 
@@ -71,7 +77,7 @@ impl Validator {
         };
         self.push_unplaced(&format!(
             "{:?} must validate one and only one schema (oneOf). {found}",
-            self.path
+            shown_path(&self.path)
         ));
         self.merge(best);
     }
@@ -85,7 +91,10 @@ impl Validator {
         }
         if valid_count < schemas.len() {
             let none = if valid_count == 0 { ". None validated" } else { "" };
-            self.push_unplaced(&format!("{:?} must validate all the schemas (allOf){none}", self.path));
+            self.push_unplaced(&format!(
+                "{:?} must validate all the schemas (allOf){none}",
+                shown_path(&self.path)
+            ));
         }
     }
 
@@ -102,7 +111,7 @@ impl Validator {
 
     fn merge(&mut self, attempt: Option<Attempt>) {
         if let Some(attempt) = attempt {
-            attempt.errors.into_iter().for_each(|error| self.add(error));
+            self.errors.append(attempt.errors);
             self.passed_checks += attempt.passed_checks;
         }
     }

@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 
 use self::correlation::{Old, OldItems};
 use crate::{
-    field_error::{FieldError, FieldErrorReason, FieldErrors, NO_PATH, too_long, too_many},
+    field_error::{FieldError, FieldErrorReason, FieldErrors, NO_PATH, shown_path, too_long, too_many},
     formats::FormatRule,
     limits,
     node::{Additional, Constraints, Node, ValueType},
@@ -32,21 +32,22 @@ pub(crate) fn validate(node: &Node, value: &Value, old: Option<Old<'_>>, errors:
     let mut validator = Validator {
         prefix: errors.path().to_owned(),
         path: String::new(),
-        errors: Vec::new(),
+        errors: FieldErrors::default(),
         passed_checks: 0,
         comparisons: 0,
     };
     validator.value(node, value, old);
     if validator.comparisons > limits::COMPARISONS {
-        validator.errors = vec![validator.error(
+        return errors.add(validator.error(
             FieldErrorReason::Internal,
             "",
             "Internal error: the schema compares parts of this object too often".to_owned(),
-        )];
+        ));
     }
+    let found = validator.errors.into_errors();
     // Several schemas can find the same error.
     let mut seen = HashSet::new();
-    for error in &validator.errors {
+    for error in &found {
         if seen.insert((&error.field, &error.message)) {
             errors.add(error.clone());
         }
@@ -58,7 +59,7 @@ struct Validator {
     prefix: String,
     /// Path from there to the current value.
     path: String,
-    errors: Vec<FieldError>,
+    errors: FieldErrors,
     /// Number of passed checks, as Kubernetes counts them. Of several schemas that fail, the errors of the one with the
     /// highest number are shown.
     passed_checks: usize,
@@ -68,15 +69,16 @@ struct Validator {
 impl Validator {
     /// Validates a value. It may keep its errors if it is unchanged.
     fn value(&mut self, node: &Node, value: &Value, old: Option<Old<'_>>) {
-        let count = self.errors.len();
+        let count = self.errors.count();
         self.checks(node, value, old);
-        if self.errors.len() > count && old.is_some_and(|old| old.equals(value)) {
+        if self.errors.count() > count && old.is_some_and(|old| old.equals(value)) {
             self.errors.truncate(count);
         }
     }
 
     fn checks(&mut self, node: &Node, value: &Value, old: Option<Old<'_>>) {
-        if !self.spend(1) {
+        // Errors are removed only for an unchanged value around them. That value also contains all that is skipped here.
+        if self.errors.is_full() || !self.spend(1) {
             return;
         }
         self.value_type(node, value);
@@ -144,7 +146,7 @@ impl Validator {
     fn type_invalid(&mut self, found: &str, expected: &str) {
         let message = format!(
             "Invalid value: {found:?}: {} in body must be of type {expected}: {found:?}",
-            self.path
+            shown_path(&self.path)
         );
         self.push(FieldErrorReason::TypeInvalid, message);
     }
@@ -261,11 +263,13 @@ impl Validator {
                 None if matches!(node.additional, Additional::Forbidden) => {
                     let message = format!(
                         "Invalid value: {name:?}: {}.{name} in body is a forbidden property",
-                        self.path
+                        shown_path(&self.path)
                     );
                     self.push(FieldErrorReason::Invalid, message);
                 }
-                None => {}
+                None => {
+                    self.spend(1);
+                }
             }
         }
         let required = constraints
@@ -303,7 +307,7 @@ impl Validator {
 
     /// `Invalid value: VALUE: PATH in body WHY`
     fn invalid(&mut self, value: &str, why: fmt::Arguments<'_>) {
-        let message = format!("Invalid value: {value}: {} in body {why}", self.path);
+        let message = format!("Invalid value: {value}: {} in body {why}", shown_path(&self.path));
         self.push(FieldErrorReason::Invalid, message);
     }
 
@@ -314,14 +318,14 @@ impl Validator {
     }
 
     fn push(&mut self, reason: FieldErrorReason, message: String) {
-        let error = self.error(reason, &self.path, message);
+        let error = self.error(reason, shown_path(&self.path), message);
         self.add(error);
     }
 
     fn add(&mut self, error: FieldError) {
-        if self.errors.len() < limits::FIELD_ERRORS {
-            self.errors.push(error);
-        }
+        // Errors of alternatives and of unchanged values are removed again, so only this bounds their cost.
+        self.spend(error.size_bytes() / TEXT_BYTES_PER_COMPARISON);
+        self.errors.add(error);
     }
 
     fn error(&self, reason: FieldErrorReason, path: &str, message: String) -> FieldError {

@@ -6,6 +6,7 @@ use serde_json::{Number, Value};
 
 use super::Validator;
 use crate::{
+    field_error::shown_path,
     formats::{Format, FormatRule},
     node::{Bound, Node, ValueType},
     text,
@@ -22,7 +23,7 @@ impl Validator {
         let constraints = node.constraints.as_deref();
         let format = constraints.and_then(|constraints| constraints.format.as_ref());
         if let Some(expected) = exceeded_range(node.value_type, format, number) {
-            let why = format!("Checked value must be of type {expected} in {}", self.path);
+            let why = format!("Checked value must be of type {expected} in {}", shown_path(&self.path));
             self.push_unplaced(&why);
         }
         let Some(constraints) = constraints else { return };

@@ -351,11 +351,48 @@ fn unchanged_parts_may_stay_invalid() {
 
 #[test]
 fn comparisons_have_a_limit() {
-    let alternatives = vec![json!({"maximum": 0}); 1_000];
+    let mut alternatives = vec![json!({"maximum": 0}); 1_000];
+    alternatives.push(json!({"maximum": 1}));
     let schema = json!({"type": "object", "properties": {"list": {"type": "array", "items": {"anyOf": alternatives}}}});
     let small = json!({"list": [0, 0]});
     assert_eq!(errors_of(&schema, &small, None), [""; 0]);
     let large = json!({"list": vec![1; limits::COMPARISONS / 1_000]});
     let expected = "<nil>: Internal error: the schema compares parts of this object too often";
     assert_eq!(errors_of(&schema, &large, None), [expected]);
+}
+
+#[test]
+fn undeclared_fields_count_as_comparisons() {
+    let schema = json!({"type": "object", "allOf": vec![json!({"minProperties": 1}); 1_000]});
+    let fields = (0..6_000).map(|index| (format!("k{index}"), Value::Null));
+    let expected = "<nil>: Internal error: the schema compares parts of this object too often";
+    assert_eq!(errors_of(&schema, &Value::Object(fields.collect()), None), [expected]);
+}
+
+#[test]
+fn errors_do_not_multiply_long_keys_or_schemas() {
+    let long = "k".repeat(50_000);
+    let value = json!({ long.as_str(): vec![1; 1_000] });
+    for items in [
+        json!({"type": "string"}),
+        json!({"maximum": 0}),
+        json!({"not": {"maximum": 1}}),
+        json!({"anyOf": [{"maximum": 0}]}),
+        json!({"enum": [long]}),
+    ] {
+        let schema = json!({"type": "object", "additionalProperties": {"type": "array", "items": items}});
+        let errors = errors_of(&schema, &value, None);
+        assert!(!errors.is_empty());
+        assert!(errors.concat().len() < 2 * limits::ERRORS_SIZE_BYTES);
+        assert!(errors.iter().all(|error| error.len() < 2 * long.len()));
+    }
+}
+
+#[test]
+fn many_unchanged_errors_do_not_hide_a_new_one() {
+    let text = json!({"type": "string"});
+    let schema = json!({"type": "object", "properties": {"a": {"type": "array", "items": text}, "field": text}});
+    let list = vec![1; 2 * limits::FIELD_ERRORS];
+    let (old, new) = (json!({ "a": list }), json!({"a": list, "field": 1}));
+    assert_eq!(errors_of(&schema, &new, Some(&old)), [type_error("string", "integer")]);
 }

@@ -171,14 +171,11 @@ fn hints(service: &Service, node: &str, zone: Option<&String>) -> Option<Endpoin
 /// The ports of a service as a pod offers them. A port whose name the pod does not know is left out.
 fn ports(service: &Service, pod: Option<&Pod>) -> Vec<Port> {
     let list = service.spec.as_ref().map_or(&[][..], |spec| &spec.ports);
-    let ports = list.iter().filter_map(|port| {
-        let number = target(port, pod)?;
-        Some(Port {
-            name: Some(port.name.clone()),
-            protocol: Some(protocol(port).to_owned()),
-            port: Some(number),
-            app_protocol: port.app_protocol.clone(),
-        })
+    let ports = targets(list, pod).into_iter().map(|(port, number)| Port {
+        name: Some(port.name.clone()),
+        protocol: Some(protocol(port).to_owned()),
+        port: Some(number),
+        app_protocol: port.app_protocol.clone(),
     });
     ports.collect()
 }
@@ -191,8 +188,24 @@ pub(in crate::controllers) fn protocol(port: &ServicePort) -> &str {
     }
 }
 
-/// Returns the target port number. Without a pod, returns it only if it is the same for all pods.
-pub(in crate::controllers) fn target(port: &ServicePort, pod: Option<&Pod>) -> Option<i32> {
+/// Port numbers of a pod by name and protocol.
+type NamedPorts<'a> = BTreeMap<(&'a str, &'a str), i32>;
+
+/// Returns the ports that have a target, each with its number. Without a pod, only targets that are numbers count.
+pub(in crate::controllers) fn targets<'a>(ports: &'a [ServicePort], pod: Option<&Pod>) -> Vec<(&'a ServicePort, i32)> {
+    let mut named = NamedPorts::new();
+    if let Some(pod) = pod {
+        let offered = pods::lasting_containers(pods::spec(pod)).flat_map(|container| &container.ports);
+        for port in offered.filter(|port| !port.name.is_empty()) {
+            let key = (port.name.as_str(), port.protocol.as_str());
+            named.entry(key).or_insert(port.container_port);
+        }
+    }
+    let found = ports.iter().filter_map(|port| Some((port, target(port, &named)?)));
+    found.collect()
+}
+
+fn target(port: &ServicePort, named: &NamedPorts<'_>) -> Option<i32> {
     let target = port.target_port.as_ref();
     match target.and_then(IntOrString::as_str).filter(|name| !name.is_empty()) {
         None => Some(
@@ -202,12 +215,8 @@ pub(in crate::controllers) fn target(port: &ServicePort, pod: Option<&Pod>) -> O
                 .unwrap_or(port.port),
         ),
         Some(name) => {
-            let mut offered = pods::lasting_containers(pods::spec(pod?)).flat_map(|container| &container.ports);
-            let found = offered.find(|offered| {
-                let same_protocol = offered.protocol == protocol(port) || offered.protocol.is_empty();
-                offered.name == name && same_protocol
-            });
-            found.map(|offered| offered.container_port)
+            let found = named.get(&(name, protocol(port)));
+            found.or_else(|| named.get(&(name, ""))).copied()
         }
     }
 }

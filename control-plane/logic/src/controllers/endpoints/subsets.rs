@@ -8,7 +8,7 @@ use trireme_proto::api::core::v1::{
 
 use crate::{
     controllers::endpoint_slice::{
-        endpoints::{protocol, target},
+        endpoints::{protocol, targets},
         pods_of,
     },
     facts::{owners, pods},
@@ -37,12 +37,10 @@ pub(super) fn of(world: &World, service: &Service) -> Vec<EndpointSubset> {
         if spec.ports.is_empty() && spec.cluster_ip == "None" {
             by_port.entry(None).or_default().insert(key);
         }
-        for port in &spec.ports {
-            if let Some(number) = target(port, Some(pod)) {
-                let protocol = protocol(port).to_owned();
-                let port = (port.name.clone(), number, protocol, port.app_protocol.clone());
-                by_port.entry(Some(port)).or_default().insert(key);
-            }
+        for (port, number) in targets(&spec.ports, Some(pod)) {
+            let protocol = protocol(port).to_owned();
+            let port = (port.name.clone(), number, protocol, port.app_protocol.clone());
+            by_port.entry(Some(port)).or_default().insert(key);
         }
     }
     let mut groups: BTreeMap<BTreeSet<PodKey<'_>>, Vec<EndpointPort>> = BTreeMap::new();

@@ -78,6 +78,30 @@ fn scales_down_and_up_again() {
     );
 }
 
+/// A new annotation queues no key, but it makes the deletion of the older version fail.
+#[test]
+fn scales_down_while_annotations_change() {
+    for seed in 0..20 {
+        let mut harness = Harness::with(vec![Box::new(replica_set())], seed);
+        harness.create(mk_replica_set("default", "web", 2));
+        harness.settle();
+        harness.lags = true;
+        harness.change::<ReplicaSet>("default", "web", |set| set.spec.as_mut().unwrap().replicas = Some(1));
+        for round in 0..10 {
+            let active = names(&harness.active_pods());
+            for name in active {
+                harness.change::<Pod>("default", &name, |pod| {
+                    let annotations = &mut pod.metadata.as_mut().unwrap().annotations;
+                    annotations.insert("note".into(), format!("round {round}"));
+                });
+            }
+            harness.steps(2);
+        }
+        harness.settle();
+        assert_eq!(harness.active_pods().len(), 1, "seed {seed}");
+    }
+}
+
 #[test]
 fn replaces_a_deleted_pod_at_once() {
     let mut harness = cluster(3);

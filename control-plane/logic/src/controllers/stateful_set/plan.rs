@@ -8,6 +8,7 @@ use std::{
     ops::Range,
 };
 
+use prost::Message;
 use trireme_proto::{
     Rounding,
     api::{
@@ -30,7 +31,7 @@ use crate::{
         times,
     },
     kind::{Kind, metadata_of},
-    limits::{EVENTS_PER_RECONCILE, FAILED_MEMBER_SECONDS, WRITES_PER_RECONCILE},
+    limits::{COPIES_PER_RECONCILE_BYTES, EVENTS_PER_RECONCILE, FAILED_MEMBER_SECONDS, WRITES_PER_RECONCILE},
     object::ObjectKey,
     world::World,
 };
@@ -49,6 +50,8 @@ pub(super) struct Plan<'a> {
     /// Updates and creates of claims. They are written before the pods.
     claims: Vec<Write>,
     created: Vec<Pod>,
+    /// Size of the new pods and claims.
+    created_bytes: usize,
     deleted: BTreeMap<i64, &'a Pod>,
     events: Vec<EventRecord>,
     requeue_at: Option<Time>,
@@ -81,6 +84,7 @@ impl<'a> Plan<'a> {
             now: context.now,
             claims: Vec::new(),
             created: Vec::new(),
+            created_bytes: 0,
             deleted: BTreeMap::new(),
             events: Vec::new(),
             requeue_at: None,
@@ -92,6 +96,10 @@ impl<'a> Plan<'a> {
     pub(super) fn run(mut self, outcome: &mut Outcome) {
         if self.tend_wanted() && self.remove_surplus() {
             self.update();
+        }
+        if self.created_bytes >= COPIES_PER_RECONCILE_BYTES {
+            // New claims start no pass.
+            self.requeue_at = times::earlier(self.requeue_at, Some(times::plus_seconds(self.now, 1)));
         }
         self.tell_changes();
         if let Some(message) = self.obstacle.take() {
@@ -129,6 +137,7 @@ impl<'a> Plan<'a> {
 
     fn is_full(&self) -> bool {
         self.created.len().max(self.deleted.len()) >= WRITES_PER_RECONCILE
+            || self.created_bytes >= COPIES_PER_RECONCILE_BYTES
     }
 
     /// Returns the settings of a rolling update, if that is the strategy.
@@ -200,7 +209,10 @@ impl<'a> Plan<'a> {
                 self.requeue_at = times::earlier(self.requeue_at, Some(until));
                 self.obstacle = Some(message);
             }
-            None => self.created.push(pod),
+            None => {
+                self.created_bytes += pod.encoded_len();
+                self.created.push(pod);
+            }
         }
     }
 
@@ -212,6 +224,7 @@ impl<'a> Plan<'a> {
                 let message = format!("create Claim {claim} Pod {pod} in StatefulSet {set} success");
                 self.tell(EventType::Normal, "SuccessfulCreate", message);
             }
+            self.created_bytes += claim.encoded_len();
             self.claims.push(Write::Create(Box::new(claim)));
         }
     }

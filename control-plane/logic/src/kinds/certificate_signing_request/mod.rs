@@ -5,6 +5,8 @@ mod pem;
 mod signer;
 mod status;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use trireme_proto::api::{
     authentication::v1::UserInfo,
     certificates::v1::{
@@ -111,9 +113,7 @@ impl Kind for CertificateSigningRequest {
     fn stamp(&mut self, old: Option<&Self>, now: Time) {
         let before = old.and_then(|old| old.status.as_ref());
         let before = before.map_or(&[][..], |status| &status.conditions);
-        for condition in &mut self.status.get_or_insert_default().conditions {
-            stamp_condition(condition, before, now);
-        }
+        stamp_conditions(&mut self.status.get_or_insert_default().conditions, before, now);
     }
 
     fn validate(&self, errors: &mut FieldErrors) {
@@ -172,19 +172,22 @@ pub fn set_requester(request: &mut CertificateSigningRequest, user: &UserInfo) {
     spec.extra = extra.collect();
 }
 
-/// Sets the times of a condition if they are missing. The transition time changes with the status.
-fn stamp_condition(
-    condition: &mut CertificateSigningRequestCondition,
+/// Sets the times of conditions if they are missing. The transition time changes with the status.
+fn stamp_conditions(
+    conditions: &mut [CertificateSigningRequestCondition],
     before: &[CertificateSigningRequestCondition],
     now: Time,
 ) {
-    condition.last_update_time.get_or_insert(now);
-    if condition.last_transition_time.is_none() {
-        let same = before
-            .iter()
-            .find(|before| before.r#type == condition.r#type && before.status == condition.status);
-        let since = same.and_then(|before| before.last_transition_time);
-        condition.last_transition_time = Some(since.unwrap_or(now));
+    let times: BTreeMap<(&str, &str), Time> = before
+        .iter()
+        .filter_map(|old| Some(((old.r#type.as_str(), old.status.as_str()), old.last_transition_time?)))
+        .collect();
+    for condition in conditions {
+        let since = times
+            .get(&(condition.r#type.as_str(), condition.status.as_str()))
+            .copied();
+        condition.last_update_time.get_or_insert(now);
+        condition.last_transition_time.get_or_insert(since.unwrap_or(now));
     }
 }
 
@@ -198,12 +201,13 @@ fn validate_spec(spec: &CertificateSigningRequestSpec, errors: &mut FieldErrors)
         if spec.usages.is_empty() {
             errors.required("");
         }
+        let mut seen = BTreeSet::new();
         for (index, usage) in spec.usages.iter().enumerate() {
             errors.index(index, |errors| {
                 if !USAGES.contains(&usage.as_str()) {
                     errors.not_supported(usage, USAGES);
                 }
-                if spec.usages[..index].contains(usage) {
+                if !seen.insert(usage) {
                     errors.duplicate(usage);
                 }
             });

@@ -1,5 +1,7 @@
 //! Validates status changes of a request: each subresource may change only its part, and conditions are final.
 
+use std::collections::BTreeSet;
+
 use trireme_proto::api::certificates::v1::{CertificateSigningRequestCondition, CertificateSigningRequestStatus};
 
 use super::pem;
@@ -99,14 +101,14 @@ pub(super) fn cell(status: Option<&CertificateSigningRequestStatus>) -> String {
 }
 
 fn validate_conditions(conditions: &[CertificateSigningRequestCondition], errors: &mut FieldErrors) {
+    let mut seen: BTreeSet<&str> = BTreeSet::new();
     for (index, condition) in conditions.iter().enumerate() {
-        let earlier = &conditions[..index];
         errors.index(index, |errors| {
             errors.field("type", |errors| {
                 if condition.r#type.is_empty() {
                     errors.required("");
                 }
-                if earlier.iter().any(|other| other.r#type == condition.r#type) {
+                if !seen.insert(condition.r#type.as_str()) {
                     errors.duplicate(&condition.r#type);
                 }
             });
@@ -121,10 +123,8 @@ fn validate_conditions(conditions: &[CertificateSigningRequestCondition], errors
                 _ => {}
             });
         });
-        let contradicts = |other: &CertificateSigningRequestCondition| {
-            other.r#type != condition.r#type && APPROVAL_TYPES.contains(&other.r#type.as_str())
-        };
-        if APPROVAL_TYPES.contains(&condition.r#type.as_str()) && earlier.iter().any(contradicts) {
+        let contradicts = |other: &&str| *other != condition.r#type.as_str() && seen.contains(*other);
+        if APPROVAL_TYPES.contains(&condition.r#type.as_str()) && APPROVAL_TYPES.iter().any(contradicts) {
             errors.invalid(
                 &condition.r#type,
                 "Approved and Denied conditions are mutually exclusive",

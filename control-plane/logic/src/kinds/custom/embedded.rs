@@ -2,7 +2,6 @@
 
 use serde_json::{Map, Value};
 use trireme_proto::{api::meta::v1::ObjectMeta, json::decode_value};
-use trireme_schema::Schema;
 
 use crate::{
     field_error::FieldErrors,
@@ -29,13 +28,6 @@ const fn embedded(namespaced: bool) -> KindInfo {
         columns: &[],
         selectable_fields: &[],
         name_rule: NameRule::PathSegment,
-    }
-}
-
-/// Validates type and metadata of all embedded objects.
-pub(super) fn validate(schema: &Schema, object: &Value, errors: &mut FieldErrors) {
-    for found in schema.embedded(object) {
-        errors.field(&found.path, |errors| validate_one(found.object, errors));
     }
 }
 

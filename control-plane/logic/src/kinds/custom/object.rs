@@ -1,6 +1,6 @@
 //! Objects of custom kinds.
 
-use std::any::Any;
+use std::{any::Any, collections::BTreeSet};
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -194,7 +194,7 @@ impl CustomObject {
         let compiled = self.kind.compiled();
         // Rules are not evaluated if there are errors before.
         if scope == Scope::Object {
-            embedded::validate(&compiled.schema, &new, errors);
+            compiled.schema.validate_embedded(&new, embedded::validate_one, errors);
         }
         compiled.schema.validate(&new, old.as_ref(), scope, errors);
         if let Some(scale) = &compiled.scale {
@@ -382,10 +382,10 @@ impl Object for CustomObject {
     fn validate_part_update(&self, _part: &str, _old: &dyn Object, _errors: &mut FieldErrors) {}
 
     fn warnings(&self, old: Option<&dyn Object>) -> Vec<String> {
-        let known = old.map_or(&[][..], |old| &old.metadata().finalizers);
+        let known: BTreeSet<&String> = old.iter().flat_map(|old| &old.metadata().finalizers).collect();
         let finalizers = self.metadata.finalizers.iter();
         finalizers
-            .filter(|name| !name.contains('/') && !known.contains(name))
+            .filter(|name| !name.contains('/') && !known.contains(*name))
             .map(|name| {
                 format!(
                     "metadata.finalizers: {name:?}: prefer a domain-qualified finalizer name including a path (/) to avoid \

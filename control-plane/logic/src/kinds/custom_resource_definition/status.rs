@@ -1,5 +1,7 @@
 //! Validates the status of a definition.
 
+use std::collections::BTreeSet;
+
 use trireme_proto::api::apiextensions::v1::CustomResourceDefinition;
 
 use super::{accepted_names, spec, spec_of};
@@ -17,14 +19,16 @@ pub(super) fn validate(definition: &CustomResourceDefinition, errors: &mut Field
             return errors.invalid(AsJson(&stored), "must have at least one stored version");
         }
         let versions = &spec_of(definition).versions;
+        let stored_names: BTreeSet<&String> = stored.iter().collect();
         for version in versions.iter().filter(|version| version.storage) {
-            if !stored.contains(&version.name) {
+            if !stored_names.contains(&version.name) {
                 let why = format!("must have the storage version {}", version.name);
                 errors.invalid(AsJson(&stored), why);
             }
         }
+        let known: BTreeSet<&String> = versions.iter().map(|version| &version.name).collect();
         for (index, name) in stored.iter().enumerate() {
-            if versions.iter().any(|version| version.name == *name) {
+            if known.contains(name) {
                 continue;
             }
             let why = format!(

@@ -24,7 +24,7 @@ pub(super) fn validate(spec: &JobSpec, errors: &mut FieldErrors) {
             if policy.rules.len() > limits::JOB_POLICY_RULES {
                 errors.too_many(policy.rules.len(), limits::JOB_POLICY_RULES);
             }
-            for (index, rule) in policy.rules.iter().enumerate() {
+            for (index, rule) in policy.rules.iter().enumerate().take(limits::JOB_POLICY_RULES) {
                 errors.index(index, |errors| failure_rule(spec, rule, errors));
             }
         });

@@ -3,6 +3,8 @@
 //! The status cell shows the most important fact: the reason for waiting, how the pod ended, or that it is being
 //! deleted.
 
+use std::collections::BTreeMap;
+
 use trireme_proto::api::{
     core::v1::{Container, ContainerState, ContainerStatus, Pod, PodSpec, PodStatus},
     meta::v1::Time,
@@ -86,9 +88,10 @@ fn summary(pod: &Pod, spec: &PodSpec, status: &PodStatus) -> (String, Tally) {
 /// Returns sums over init containers and sidecars, and the reason if the pod is still initializing.
 fn init_containers(spec: &PodSpec, status: &PodStatus) -> (Tally, Tally, Option<String>) {
     let (mut all, mut sidecars) = (Tally::default(), Tally::default());
+    let by_name: BTreeMap<&String, &Container> = spec.init_containers.iter().map(|one| (&one.name, one)).collect();
     for (index, container) in status.init_container_statuses.iter().enumerate() {
         all.count_restarts(container);
-        let sidecar = is_sidecar(spec.init_containers.iter().find(|spec| spec.name == container.name));
+        let sidecar = is_sidecar(by_name.get(&container.name).copied());
         if sidecar {
             sidecars.count_restarts(container);
         }

@@ -104,15 +104,17 @@ fn total(spec: &PodSpec, of: impl Fn(&Container) -> Amounts) -> Amounts {
     let mut running = Amounts::new();
     let mut largest_step = Amounts::new();
     for container in &spec.init_containers {
-        let mut step = running.clone();
-        add(&mut step, of(container));
-        raise(
-            &mut largest_step,
-            step.iter().map(|(name, amount)| (name.clone(), *amount)),
-        );
-        if container.restart_policy.as_deref() == Some("Always") {
-            running = step;
+        // Only this container's resources can reach a new maximum.
+        let mut step = of(container);
+        for (name, amount) in &mut step {
+            let mut sum = running.get(name).copied().unwrap_or_default();
+            sum += *amount;
+            *amount = sum;
         }
+        if container.restart_policy.as_deref() == Some("Always") {
+            running.extend(step.clone());
+        }
+        raise(&mut largest_step, step);
     }
     for container in &spec.containers {
         add(&mut running, of(container));

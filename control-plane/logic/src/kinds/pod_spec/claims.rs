@@ -99,13 +99,19 @@ fn sums(spec: &PodSpec, resources: &ResourceRequirements, errors: &mut FieldErro
             }
         }
     });
+    let containers = spec.containers.iter().chain(&spec.init_containers);
+    let exceeded: BTreeSet<&String> = containers
+        .filter_map(|container| container.resources.as_ref())
+        .flat_map(|own| &own.limits)
+        .filter_map(|(name, own)| {
+            quantities::compare(own, resources.limits.get(name)?)
+                .is_gt()
+                .then_some(name)
+        })
+        .collect();
     errors.field("limits", |errors| {
         for (name, limit) in &resources.limits {
-            let containers = spec.containers.iter().chain(&spec.init_containers);
-            let exceeds = containers
-                .filter_map(|container| container.resources.as_ref()?.limits.get(name))
-                .any(|of_container| quantities::compare(of_container, limit).is_gt());
-            if exceeds {
+            if exceeded.contains(name) {
                 errors.index(name, |errors| {
                     errors.invalid(
                         &limit.string,

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use trireme_proto::api::core::v1::{Container, VolumeDevice, VolumeMount};
+use trireme_proto::api::core::v1::{Container, PodSpec, VolumeDevice, VolumeMount};
 
 use super::place::Place;
-use crate::{field_error::FieldErrors, validation::one_of};
+use crate::{field_error::FieldErrors, limits, validation::one_of};
 
 /// Paths and volume names of one type.
 struct Places<'a> {
@@ -20,6 +20,20 @@ impl<'a> Places<'a> {
     }
 }
 
+/// Validates the number of mounts that a node may have to make for the pod. The path is that of the volumes.
+pub(super) fn validate_total(spec: &PodSpec, errors: &mut FieldErrors) {
+    let containers = spec.containers.iter().chain(&spec.init_containers);
+    let parts = containers
+        .flat_map(|container| &container.volume_mounts)
+        .filter(|mount| !mount.sub_path.is_empty() || !mount.sub_path_expr.is_empty());
+    let (count, most) = (spec.volumes.len() + parts.count(), limits::POD_MOUNTS);
+    if count > most {
+        errors.forbidden(format_args!(
+            "{count} volumes and subPath mounts: must have at most {most} together"
+        ));
+    }
+}
+
 /// Validates mounts and devices. The path is that of the container.
 pub(super) fn validate(container: &Container, place: &Place<'_>, errors: &mut FieldErrors) {
     let folders = container.volume_mounts.iter().map(|one| (&one.name, &one.mount_path));
@@ -28,6 +42,9 @@ pub(super) fn validate(container: &Container, place: &Place<'_>, errors: &mut Fi
     let context = container.security_context.as_ref();
     let is_privileged = context.and_then(|context| context.privileged) == Some(true);
     errors.field("volumeMounts", |errors| {
+        if container.volume_mounts.len() > limits::POD_MOUNTS {
+            errors.too_many(container.volume_mounts.len(), limits::POD_MOUNTS);
+        }
         let mut paths = BTreeSet::new();
         for (index, one) in container.volume_mounts.iter().enumerate() {
             errors.index(index, |errors| {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use prost::Message;
 use trireme_proto::api::{
     core::v1::{
         Affinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinityTerm, TopologySpreadConstraint,
@@ -12,11 +13,26 @@ use trireme_proto::api::{
 
 use crate::{
     field_error::FieldErrors,
+    limits,
     validation::{in_range, labels, names, one_of, report},
 };
 
+/// Validates the size of rules that the scheduler compares with every node or pod.
+pub(super) fn size(rules: &[impl Message], errors: &mut FieldErrors) {
+    if rules.iter().map(Message::encoded_len).sum::<usize>() > limits::SCHEDULING_RULES_BYTES {
+        errors.too_long(limits::SCHEDULING_RULES_BYTES);
+    }
+}
+
+fn neighbour_rules(count: usize, errors: &mut FieldErrors) {
+    if count > limits::NEIGHBOUR_RULES {
+        errors.too_many(count, limits::NEIGHBOUR_RULES);
+    }
+}
+
 /// Validates affinity. The path is that of `affinity`.
 pub(super) fn affinity(affinity: &Affinity, errors: &mut FieldErrors) {
+    size(std::slice::from_ref(affinity), errors);
     errors.field("nodeAffinity", |errors| {
         let Some(node) = &affinity.node_affinity else { return };
         if let Some(required) = &node.required_during_scheduling_ignored_during_execution {
@@ -61,6 +77,8 @@ pub(super) fn affinity(affinity: &Affinity, errors: &mut FieldErrors) {
 
 /// Validates spread constraints. The path is that of the list.
 pub(super) fn spread(constraints: &[TopologySpreadConstraint], errors: &mut FieldErrors) {
+    size(constraints, errors);
+    neighbour_rules(constraints.len(), errors);
     let mut seen = BTreeSet::new();
     for (index, constraint) in constraints.iter().enumerate() {
         errors.index(index, |errors| {
@@ -234,11 +252,13 @@ fn node_requirement(requirement: &NodeSelectorRequirement, errors: &mut FieldErr
 
 fn pod_terms(required: &[PodAffinityTerm], preferred: &[WeightedPodAffinityTerm], errors: &mut FieldErrors) {
     errors.field("requiredDuringSchedulingIgnoredDuringExecution", |errors| {
+        neighbour_rules(required.len(), errors);
         for (index, term) in required.iter().enumerate() {
             errors.index(index, |errors| pod_term(term, errors));
         }
     });
     errors.field("preferredDuringSchedulingIgnoredDuringExecution", |errors| {
+        neighbour_rules(preferred.len(), errors);
         for (index, term) in preferred.iter().enumerate() {
             errors.index(index, |errors| {
                 errors.field("weight", |errors| weight(term.weight, errors));

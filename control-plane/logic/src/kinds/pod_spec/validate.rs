@@ -10,7 +10,7 @@ use trireme_proto::api::{
 };
 
 use super::{
-    annotations, claims, ephemeral,
+    annotations, claims, ephemeral, mounts,
     place::{Owner, Place},
     policies, scheduling, security, tolerations,
     validate_container::{self, Role},
@@ -69,6 +69,7 @@ pub(crate) fn validate_template(template: &PodTemplateSpec, errors: &mut FieldEr
 fn validate(spec: &PodSpec, meta: &ObjectMeta, owner: Owner, errors: &mut FieldErrors) {
     let place = Place::new(spec, owner);
     errors.field("volumes", |errors| {
+        mounts::validate_total(spec, errors);
         validate_volume::volumes(&spec.volumes, &meta.name, owner, errors);
     });
     containers(spec, &place, errors);
@@ -77,7 +78,10 @@ fn validate(spec: &PodSpec, meta: &ObjectMeta, owner: Owner, errors: &mut FieldE
     security::of_pod(spec, errors);
     claims::validate(spec, &place, errors);
     errors.field("nodeSelector", |errors| labels::labels(&spec.node_selector, errors));
-    errors.field("tolerations", |errors| tolerations::validate(&spec.tolerations, errors));
+    errors.field("tolerations", |errors| {
+        scheduling::size(&spec.tolerations, errors);
+        tolerations::validate(&spec.tolerations, errors);
+    });
     if let Some(affinity) = &spec.affinity {
         errors.field("affinity", |errors| scheduling::affinity(affinity, errors));
     }

@@ -16,11 +16,14 @@ use super::{
 use crate::{
     field_error::FieldErrors,
     kinds::{persistent_volume, persistent_volume_claim, volumes as storage},
+    limits,
     validation::{labels, metadata, names, one_of, quantities, report},
 };
 
 /// Validates volumes. The path is that of the list. `pod` is the pod's name, if it has one already.
 pub(super) fn volumes(volumes: &[Volume], pod: &str, owner: Owner, errors: &mut FieldErrors) {
+    // Each claim's name repeats the pod's. A name above the limit is an error already, also if it is cut here.
+    let pod = &pod[..pod.floor_char_boundary(limits::DNS_SUBDOMAIN_BYTES)];
     let claim_of = |volume: &Volume| format!("{pod}-{}", volume.name);
     let is_ephemeral = |volume: &&Volume| {
         volume

@@ -22,6 +22,13 @@ pub(super) const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hi
 /// Error for fields that only load balancers have.
 const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'";
 
+fn validate_range_count(count: usize, spec: &ServiceSpec, errors: &mut FieldErrors) {
+    let most = limits::SOURCE_RANGE_ENTRIES / spec.ports.len().max(1);
+    if count > most {
+        errors.too_many(count, most);
+    }
+}
+
 /// Validates the whole service except for its status.
 pub(super) fn validate(meta: &ObjectMeta, spec: &ServiceSpec, errors: &mut FieldErrors) {
     if let (Some(mode), Some(hints)) = (
@@ -59,7 +66,9 @@ pub(super) fn validate(meta: &ObjectMeta, spec: &ServiceSpec, errors: &mut Field
                 errors.forbidden(ONLY_LOAD_BALANCER);
             }
             let ranges = Some(ranges.trim()).filter(|ranges| !ranges.is_empty());
-            for range in ranges.iter().flat_map(|ranges| ranges.split(',')).map(str::trim) {
+            let ranges = ranges.iter().flat_map(|ranges| ranges.split(',')).map(str::trim);
+            validate_range_count(ranges.clone().count(), spec, errors);
+            for range in ranges {
                 report(range, names::cidr(range), errors);
             }
         });
@@ -174,6 +183,7 @@ fn validate_balancer(spec: &ServiceSpec, errors: &mut FieldErrors) {
         if !is_balancer && !spec.load_balancer_source_ranges.is_empty() {
             errors.forbidden(ONLY_LOAD_BALANCER);
         }
+        validate_range_count(spec.load_balancer_source_ranges.len(), spec, errors);
         for (index, range) in spec.load_balancer_source_ranges.iter().enumerate() {
             errors.index(index, |errors| report(range, names::cidr(range.trim()), errors));
         }

@@ -37,6 +37,28 @@ pub(super) fn example(kind: &str, more: Value) -> Value {
 }
 
 #[test]
+fn owners_and_claim_templates_have_limits() {
+    let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": "web", "uid": "1"});
+    let owned = |count: usize| {
+        let owners = vec![owner.clone(); count];
+        complaints(&example(
+            "StatefulSet",
+            json!({"metadata": {"ownerReferences": owners}}),
+        ))
+    };
+    assert_eq!(owned(limits::OWNER_REFERENCES), "");
+    assert!(owned(limits::OWNER_REFERENCES + 1).contains("metadata.ownerReferences: Too many: 1001"));
+
+    let value = "v".repeat(60);
+    let labels: serde_json::Map<String, Value> = (0..100).map(|index| (format!("k{index}"), json!(value))).collect();
+    let claims = vec![json!({"metadata": {"name": "data"}}); limits::CLAIM_TEMPLATES + 1];
+    let spec = json!({"selector": {"matchLabels": labels}, "volumeClaimTemplates": claims});
+    let found = complaints(&example("StatefulSet", json!({ "spec": spec })));
+    assert!(found.contains("spec.volumeClaimTemplates: Too many: 257"), "{found}");
+    assert!(found.contains("spec.selector: Too long"), "{found}");
+}
+
+#[test]
 fn metadata() {
     check(
         &example("ConfigMap", json!({"metadata": {"name": "Web_1"}})),
@@ -297,6 +319,75 @@ fn pod_resources() {
             spec.containers[0].resources.requests: Invalid value: "1": must be equal to example.com/gpu limit of 500m
         "#]],
     );
+}
+
+#[test]
+fn scheduling_rules_have_limits() {
+    let neighbours = |count: usize| {
+        let terms = vec![json!({"topologyKey": "zone"}); count];
+        let constraint = |number: usize| json!({"maxSkew": 1, "topologyKey": format!("k{number}"), "whenUnsatisfiable": "DoNotSchedule"});
+        let constraints: Vec<Value> = (0..count).map(constraint).collect();
+        with(json!({
+            "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}},
+            "topologySpreadConstraints": constraints,
+        }))
+    };
+    assert_eq!(complaints(&neighbours(limits::NEIGHBOUR_RULES)), "");
+    check(
+        &neighbours(limits::NEIGHBOUR_RULES + 1),
+        &expect![[r#"
+            spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution: Too many: 101: must have at most 100 items
+            spec.topologySpreadConstraints: Too many: 101: must have at most 100 items
+        "#]],
+    );
+    let name = "a".repeat(60);
+    let count = limits::SCHEDULING_RULES_BYTES / name.len();
+    let terms = vec![json!({"matchExpressions": [{"key": name, "operator": "Exists"}]}); count];
+    let tolerations = vec![json!({"key": name, "operator": "Exists"}); count];
+    check(
+        &with(json!({
+            "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}},
+            "tolerations": tolerations,
+        })),
+        &expect![[r#"
+            spec.tolerations: Too long: may not be more than 131072 bytes
+            spec.affinity: Too long: may not be more than 131072 bytes
+        "#]],
+    );
+}
+
+#[test]
+fn mounts_have_a_limit() {
+    let mounted = |count: usize, part: &str| {
+        let mount = |number: usize| json!({"name": "data", "mountPath": format!("/{number}"), "subPath": part});
+        let mounts: Vec<Value> = (0..count).map(mount).collect();
+        complaints(&pod(json!({
+            "volumes": [{"name": "data", "emptyDir": {}}],
+            "containers": [{"name": "main", "image": "web:1", "volumeMounts": mounts}],
+        })))
+    };
+    assert_eq!(mounted(limits::POD_MOUNTS, ""), "");
+    assert!(mounted(limits::POD_MOUNTS + 1, "").contains("volumeMounts: Too many: 801"));
+    assert!(mounted(limits::POD_MOUNTS, "a").contains("spec.volumes: Forbidden: 801 volumes and subPath mounts"));
+}
+
+#[test]
+fn more_ports_allow_fewer_source_ranges() {
+    let port = |number: usize| json!({"name": format!("p{number}"), "port": number});
+    let ports: Vec<Value> = (1..=1_000).map(port).collect();
+    let is_refused = |more: Value| {
+        let mut service = example("Service", json!({"spec": {"type": "LoadBalancer", "ports": ports}}));
+        merge(&mut service, more);
+        complaints(&service).contains("must have at most 20 items")
+    };
+    let key = "service.beta.kubernetes.io/load-balancer-source-ranges";
+    for (count, is_too_many) in [(20, false), (21, true)] {
+        let ranges = vec!["10.0.0.0/8"; count];
+        let in_field = json!({"spec": {"loadBalancerSourceRanges": ranges}});
+        let in_annotation = json!({"metadata": {"annotations": {key: ranges.join(",")}}});
+        assert_eq!(is_refused(in_field), is_too_many);
+        assert_eq!(is_refused(in_annotation), is_too_many);
+    }
 }
 
 #[test]

@@ -383,12 +383,39 @@ fn long_lists_merge_in_reasonable_time() {
 }
 
 #[test]
-fn items_with_the_same_key_cost_a_bounded_amount() {
-    let ports = (0..3_000).map(|number| json!({"containerPort": 1, "protocol": number.to_string()}));
+fn many_ports_of_one_number_stay_apart() {
+    let ports = (0..10_000).map(|number| json!({"containerPort": 1, "protocol": number.to_string()}));
     let ports: Value = ports.collect();
-    let patch = json!({"containers": [{"name": "a", "ports": ports}]});
-    fails(json!({}), patch, "too many items of a list have the key 1");
-    let large = json!({"containers": [{"name": "a", "image": "x".repeat(1 << 20)}]});
-    let patch = json!({"containers": vec![json!({"name": "a"}); 100]});
-    fails(large, patch, "too many items of a list have the key \"a\"");
+    let spec = json!({"containers": [{"name": "a", "ports": ports}]});
+    check(json!({}), spec.clone(), &spec);
+    check(spec.clone(), spec.clone(), &spec);
+}
+
+#[test]
+fn items_with_the_same_key_are_merged_in_turn() {
+    let container = |image: &str, env: Value| json!({"name": "a", "image": image, "env": env});
+    let (x, y, z) = (json!({"name": "X"}), json!({"name": "Y"}), json!({"name": "Z"}));
+    check(
+        json!({"containers": [container("1", json!([x]))]}),
+        json!({"containers": [container("2", json!([y])), container("3", json!([z]))]}),
+        &json!({"containers": [container("3", json!([z, y, x]))]}),
+    );
+}
+
+#[test]
+fn only_repetitions_that_merge_lists_are_limited() {
+    let image = "x".repeat(crate::limits::PATCH_REREAD_BYTES / 4);
+    let large = json!({"containers": [{"name": "a", "image": image, "args": ["b"]}]});
+    let repeated = |item: Value, count: usize| json!({"containers": vec![item; count]});
+    let replacing = repeated(json!({"name": "a", "args": ["b"]}), 1_000);
+    check(large.clone(), replacing, &large);
+    for item in [
+        json!({"name": "a", "env": []}),
+        json!({"name": "a", "$setElementOrder/env": []}),
+        json!({"name": "a", "securityContext": {"$deleteFromPrimitiveList/other": []}}),
+    ] {
+        pod_spec(large.clone(), repeated(item.clone(), 4)).expect("below the limit");
+        let expected = "too many items of a list have the key \"a\"";
+        fails(large.clone(), repeated(item, 5), expected);
+    }
 }

@@ -6,7 +6,7 @@
 //!
 //! The pods of a service or of a controller that has no constraints are spread softly over hosts and zones.
 
-use std::collections::BTreeMap;
+use std::{cell::OnceCell, collections::BTreeMap};
 
 use trireme_proto::api::{
     core::v1::{Pod, TopologySpreadConstraint},
@@ -50,6 +50,13 @@ pub(super) struct Spread<'w> {
     limit: i64,
 }
 
+/// Result of comparing a node with a pod's node affinity and tolerations.
+#[derive(Debug, Clone, Copy)]
+struct Fit {
+    suits: bool,
+    is_repelled: bool,
+}
+
 impl<'w> Spread<'w> {
     /// Returns the constraints of a pod, with the existing pods counted.
     pub(super) fn of(world: &'w World, pod: &'w Pod, nodes: &mut Nodes) -> Vec<Self> {
@@ -90,8 +97,9 @@ impl<'w> Spread<'w> {
     ) -> Vec<Self> {
         let hard = spreads.iter().filter(|spread| spread.is_hard);
         let topologies: Vec<usize> = hard.map(|spread| spread.topology).collect();
+        let fits = OnceCell::new();
         for (spread, constraint) in spreads.iter_mut().zip(constraints) {
-            spread.exclude_nodes(pod, constraint, &topologies, nodes);
+            spread.exclude_nodes(pod, constraint, &topologies, &fits, nodes);
             spread.count(world, nodes);
         }
         spreads
@@ -137,23 +145,36 @@ impl<'w> Spread<'w> {
         }
     }
 
-    /// Excludes nodes by the constraint's policies, and those that lack the label of a hard constraint.
-    fn exclude_nodes(&mut self, pod: &Pod, constraint: &TopologySpreadConstraint, topologies: &[usize], nodes: &Nodes) {
+    /// Excludes nodes by the constraint's policies, and those that lack the label of a hard constraint. `fits` is shared by
+    /// all constraints of the pod.
+    fn exclude_nodes(
+        &mut self,
+        pod: &Pod,
+        constraint: &TopologySpreadConstraint,
+        topologies: &[usize],
+        fits: &OnceCell<Vec<Fit>>,
+        nodes: &Nodes,
+    ) {
         let spec = pods::spec(pod);
         let affinity = spec.affinity.as_ref();
         let is_choosy =
             !spec.node_selector.is_empty() || affinity.is_some_and(|affinity| affinity.node_affinity.is_some());
         let by_affinity = is_choosy && constraint.node_affinity_policy.as_deref() != Some("Ignore");
         let by_taints = constraint.node_taints_policy.as_deref() == Some("Honor");
-        let is_excluded = |(place, node): (usize, NodeState<'_>)| {
+        let fit_of = |node: NodeState<'_>| Fit {
+            suits: suits(pod, &node),
+            is_repelled: is_repelled(pod, &node),
+        };
+        let fit_at = |place: usize| fits.get_or_init(|| nodes.iter().map(fit_of).collect())[place];
+        let is_excluded = |place: usize| {
             let lacks_label = self.is_hard
                 && topologies
                     .iter()
                     .any(|topology| nodes.domain(*topology, place).is_none());
-            lacks_label || (by_affinity && !suits(pod, &node)) || (by_taints && is_repelled(pod, &node))
+            lacks_label || (by_affinity && !fit_at(place).suits) || (by_taints && fit_at(place).is_repelled)
         };
         if by_affinity || by_taints || topologies.len() > 1 {
-            self.is_excluded = nodes.iter().enumerate().map(is_excluded).collect();
+            self.is_excluded = (0..nodes.len()).map(is_excluded).collect();
         }
         if self.is_hard {
             for place in 0..nodes.len() {

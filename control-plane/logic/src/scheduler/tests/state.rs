@@ -129,3 +129,17 @@ fn a_pass_repeats_a_limited_number_of_refusals() {
         assert_eq!((decisions.unschedulable.len(), decisions.more), expected);
     }
 }
+
+#[test]
+fn labels_that_no_node_has_share_one_topology() {
+    let (mut world, mut nodes) = (World::new(), crate::scheduler::nodes::Nodes::default());
+    let mut node = mk_node("a");
+    world.apply(Mutation::Put(Arc::new(node.clone())), 1);
+    nodes.refresh(&world);
+    assert_eq!(nodes.topology("rack"), nodes.topology("room"));
+    node.metadata.as_mut().unwrap().labels.insert("rack".into(), "1".into());
+    world.apply(Mutation::Put(Arc::new(node)), 2);
+    nodes.refresh(&world);
+    let (rack, room) = (nodes.topology("rack"), nodes.topology("room"));
+    assert_eq!((nodes.domain(rack, 0), nodes.domain(room, 0)), (Some(0), None));
+}
