@@ -4,6 +4,7 @@
 
 use crate::pod::spec::spec_of;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use trireme_proto::api::core::v1::{Container, ContainerStatus, Pod, PodStatus};
 
 /// An event about a pod.
@@ -56,19 +57,20 @@ fn field_path(pod: Option<&Pod>, container: &str) -> String {
 /// Returns the events for a status change: containers that start to wait.
 pub(crate) fn of_status(pod: &Pod, before: Option<&PodStatus>, after: &PodStatus) -> Vec<PodEvent> {
     let mut events = Vec::new();
-    let all = |status: &PodStatus| -> Vec<ContainerStatus> {
-        let init = status.init_container_statuses.iter();
-        init.chain(&status.container_statuses).cloned().collect()
-    };
-    let known = before.map(all).unwrap_or_default();
-    for status in all(after) {
-        let now = waiting(&status);
-        let then = known.iter().find(|known| known.name == status.name).map(waiting);
-        if then.is_none_or(|then| then.0 != now.0) {
-            events.extend(of_waiting(pod, &status, now.0, now.1));
+    let known = before.into_iter().flat_map(statuses);
+    let reasons: BTreeMap<&str, &str> = known.map(|known| (known.name.as_str(), waiting(known).0)).collect();
+    for status in statuses(after) {
+        let (reason, message) = waiting(status);
+        if reasons.get(status.name.as_str()) != Some(&reason) {
+            events.extend(of_waiting(pod, status, reason, message));
         }
     }
     events
+}
+
+/// Returns the statuses of a pod's init containers and containers.
+pub(crate) fn statuses(status: &PodStatus) -> impl Iterator<Item = &ContainerStatus> {
+    status.init_container_statuses.iter().chain(&status.container_statuses)
 }
 
 /// Returns reason and message of a waiting container.
@@ -78,7 +80,7 @@ fn waiting(status: &ContainerStatus) -> (&str, &str) {
 }
 
 fn of_waiting(pod: &Pod, status: &ContainerStatus, reason: &str, message: &str) -> Option<PodEvent> {
-    let meta = pod.metadata.clone().unwrap_or_default();
+    let meta = pod.metadata.as_ref().map_or_else(Cow::default, Cow::Borrowed);
     let event = match reason {
         "CrashLoopBackOff" => PodEvent::warning(
             "BackOff",

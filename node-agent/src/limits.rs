@@ -34,7 +34,16 @@ pub(crate) const RELIST_PERIOD: Duration = Duration::from_secs(1);
 pub(crate) const EXIT_RELIST_DELAY_MIN: Duration = Duration::from_millis(10);
 /// Maximum number of concurrent operations that create something, over all pods.
 pub(crate) const OPERATIONS_IN_PARALLEL_MAX: usize = 8;
-/// Time for which one of these operations counts towards its limit. A stuck one delays other pods for no longer.
+/// Maximum number of containers, and of images, on which one pod's operations work at the same time. It is below the limits over
+/// all pods, so that one pod cannot take all permits.
+pub(crate) const OPERATIONS_PER_POD_MAX: usize = 4;
+/// Duration from which a decision about a pod counts as slow. Such a pod then rests, so that others get most of the time.
+pub(crate) const DECISION_SLOW: Duration = Duration::from_millis(20);
+/// Length of this rest, as a multiple of the decision's duration.
+pub(crate) const DECISION_REST_FACTOR: u32 = 4;
+/// Maximum length of this rest.
+pub(crate) const DECISION_REST_MAX: Duration = Duration::from_secs(5);
+/// Time for which an operation that creates something counts towards its limit. A stuck one delays other pods for no longer.
 pub(crate) const OPERATION_PERMIT_PERIOD: Duration = Duration::from_secs(20);
 /// Maximum number of concurrent removals of sandboxes and containers, over all pods.
 pub(crate) const REMOVALS_IN_PARALLEL_MAX: usize = 32;
@@ -181,11 +190,13 @@ pub(crate) const LOG_FOLLOW_PERIOD: Duration = Duration::from_millis(200);
 pub(crate) const LOG_ROTATION_SETTLE_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum size of a log frame sent to the cluster, in bytes.
 pub(crate) const LOG_FRAME_MAX_BYTES: usize = 64 * 1024;
-/// Maximum number of logs that are sent at the same time. It lets a user follow all containers of a full node.
+/// Maximum number of logs that are sent at the same time. It lets users follow all containers of a full node.
 pub(crate) const LOG_STREAMS_MAX: usize = 256;
 
 /// Maximum number of streams into pods at the same time: commands, attached containers and forwarded connections.
 pub(crate) const STREAMS_MAX: usize = 1_024;
+/// Number of logs or streams that a namespace may have for each slot that is still free. Alone, it gets three quarters.
+pub(crate) const STREAMS_PER_FREE_SLOT: usize = 3;
 /// Maximum number of frames that wait in one direction of a stream.
 pub(crate) const STREAM_FRAMES_WAITING_MAX: usize = 4;
 /// Timeout for a runtime to open a stream.

@@ -8,7 +8,7 @@ mod variables;
 
 pub(crate) use containers::{Target, Targets, UNEXPECTED_ADMISSION_ERROR};
 pub(crate) use images::{Pulls, import_images};
-pub(crate) use permits::Permits;
+pub(crate) use permits::{Permits, ProbeQueue};
 
 use crate::cgroups::PodGroups;
 use crate::events::PodEvent;

@@ -1,7 +1,9 @@
 //! State of each pod between two decisions.
 
+use crate::events::statuses;
 use crate::journal::PodJournal;
-use crate::operations::{OrderFailure, OrderOutcome, SaveTurn, Target, Targets, retry_delay};
+use crate::limits;
+use crate::operations::{OrderFailure, OrderOutcome, ProbeQueue, SaveTurn, Target, Targets, retry_delay};
 use crate::pod::containers::may_run;
 use crate::pod::machine::{allowed_grace, grace_seconds};
 use crate::pod::probe::{ProbeKind, ProbeState};
@@ -11,6 +13,7 @@ use crate::pod::{Failure, Goal, ImageObservation, Observed, Operation, Scope, Vo
 use crate::runtime::{ContainerInfo, ContainerState, PodIdentity, SandboxState};
 use crate::time::{Now, Tick};
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 use std::net::IpAddr;
 use tokio::task::AbortHandle;
 use trireme_proto::api::core::v1::{Container, Pod, PodStatus};
@@ -36,10 +39,13 @@ pub(in crate::agent) struct PodState {
     pub(in crate::agent) stale_until: u64,
     pub(in crate::agent) is_dirty: bool,
     pub(in crate::agent) wake_at: Option<Tick>,
+    /// The last decision was slow, so the next one waits until this time.
+    pub(in crate::agent) rests_until: Option<Tick>,
     /// By container id.
     pub(in crate::agent) probes: BTreeMap<String, ProbeState>,
     /// Running probes, by container id.
     pub(in crate::agent) probing: BTreeSet<(String, ProbeKind)>,
+    pub(in crate::agent) probe_queue: ProbeQueue,
     pub(in crate::agent) reported: Option<(PodStatus, bool)>,
     /// Uid of the mirror pod that shows this static pod.
     pub(in crate::agent) mirror: Option<String>,
@@ -234,9 +240,7 @@ impl PodState {
 
     /// Returns true if a container waits for its next start, so that its status shows run `attempt` as the last state.
     pub(in crate::agent) fn waits_after(&self, name: &str, attempt: u32) -> bool {
-        let statuses = self.observed.last_status.iter();
-        let mut all =
-            statuses.flat_map(|status| status.container_statuses.iter().chain(&status.init_container_statuses));
+        let mut all = self.observed.last_status.iter().flat_map(statuses);
         all.any(|status| {
             let is_waiting = status.state.as_ref().is_some_and(|state| state.waiting.is_some());
             let has_run = status
@@ -250,7 +254,20 @@ impl PodState {
     /// Returns true if the runtime list with number `inventory` is new enough to decide on this pod.
     pub(in crate::agent) fn is_ready_to_plan(&self, inventory: u64) -> bool {
         let is_closed = self.busy.contains_key(&Scope::Pod) || self.busy.contains_key(&Scope::Volumes);
-        self.is_dirty && !is_closed && inventory > self.stale_until
+        self.is_dirty && !is_closed && inventory > self.stale_until && self.rests_until.is_none()
+    }
+
+    /// Lets the pod rest if its decision was slow. All pods share one event loop, and a pod can have thousands of containers.
+    pub(in crate::agent) fn note_decision(&mut self, began: Tick, ended: Tick) {
+        let duration = ended.since(began);
+        let rest = (duration * limits::DECISION_REST_FACTOR).min(limits::DECISION_REST_MAX);
+        self.rests_until = (duration >= limits::DECISION_SLOW).then(|| ended.plus(rest));
+    }
+
+    /// Ends the waits whose time has come.
+    pub(in crate::agent) fn wake_if_due(&mut self, now: Tick) {
+        self.is_dirty |= self.wake_at.take_if(|at| *at <= now).is_some();
+        self.rests_until = self.rests_until.filter(|until| now < *until);
     }
 
     /// Returns the part of the pod that an operation works on. Saving the journal alone concerns the whole pod.
@@ -277,11 +294,16 @@ impl PodState {
     /// Returns true if an operation on this part can begin beside the running ones.
     pub(in crate::agent) fn may_begin(&self, scope: &Scope) -> bool {
         let is_running = |scope: &Scope| self.busy.contains_key(scope);
+        let of_kind = self
+            .busy
+            .keys()
+            .filter(|busy| discriminant(*busy) == discriminant(scope));
+        let is_full = of_kind.count() >= limits::OPERATIONS_PER_POD_MAX;
         match scope {
             Scope::Pod => self.busy.is_empty(),
             // An update removes the old files, and a runtime cannot mount a removed file.
             Scope::Volumes if self.busy.values().any(Busy::mounts_sub_paths) => false,
-            scope => !is_running(&Scope::Pod) && !is_running(&Scope::Volumes) && !is_running(scope),
+            scope => !is_full && !is_running(&Scope::Pod) && !is_running(&Scope::Volumes) && !is_running(scope),
         }
     }
 
@@ -421,15 +443,11 @@ impl PodState {
     /// Starts the probes of containers that are new to this agent. A container that an earlier agent probed keeps its
     /// last reported readiness, so that a restart of the agent takes no pod out of service.
     pub(in crate::agent) fn adopt_probes(&mut self, now: Now) {
-        let told = self.observed.last_status.as_ref().map_or(Vec::new(), |status| {
-            let all = status.init_container_statuses.iter().chain(&status.container_statuses);
-            all.cloned().collect()
-        });
         for (id, _, container) in self.probed_containers(now) {
             if self.probes.contains_key(&id) {
                 continue;
             }
-            let of_container = told.iter().find(|told| {
+            let of_container = self.observed.last_status.iter().flat_map(statuses).find(|told| {
                 let own_id = told.container_id.split_once("://").map(|(_, id)| id);
                 own_id == Some(&id)
             });
@@ -447,6 +465,13 @@ impl PodState {
             return Vec::new();
         };
         let spec = spec_of(pod);
+        let has_probe = |container: &&Container| {
+            container.liveness_probe.is_some()
+                || container.readiness_probe.is_some()
+                || container.startup_probe.is_some()
+        };
+        let probed = spec.containers.iter().chain(&spec.init_containers).filter(has_probe);
+        let probed: BTreeMap<&str, &Container> = probed.map(|container| (container.name.as_str(), container)).collect();
         let running = self
             .observed
             .containers
@@ -454,12 +479,8 @@ impl PodState {
             .filter(|container| container.state == ContainerState::Running);
         running
             .filter_map(|info| {
-                let all = || spec.containers.iter().chain(&spec.init_containers);
-                let container = all().find(|container| container.name == info.name)?;
-                let has_probe = container.liveness_probe.is_some()
-                    || container.readiness_probe.is_some()
-                    || container.startup_probe.is_some();
-                has_probe.then(|| (info.id.clone(), self.started_at(info, now), container.clone()))
+                let container = *probed.get(info.name.as_str())?;
+                Some((info.id.clone(), self.started_at(info, now), container.clone()))
             })
             .collect()
     }
@@ -714,5 +735,39 @@ mod tests {
             .get_or_insert_default();
         assert!(state.waits_after("", 0));
         assert!(!state.waits_after("", 1), "the next run has begun meanwhile");
+    }
+
+    #[tokio::test]
+    async fn a_pod_works_on_few_images_at_a_time() {
+        let mut state = PodState::new(PodIdentity::default());
+        for number in 0..limits::OPERATIONS_PER_POD_MAX {
+            let scope = Scope::Image(number.to_string());
+            assert!(state.may_begin(&scope));
+            let busy = Busy {
+                operation: None,
+                journal: PodJournal::default(),
+                turn: SaveTurn::default(),
+                abort: tokio::spawn(async {}).abort_handle(),
+                kill_at: None,
+            };
+            state.busy.insert(scope, busy);
+        }
+        assert!(!state.may_begin(&Scope::Image("next".to_owned())));
+        assert!(state.may_begin(&Scope::Container("main".to_owned())));
+    }
+
+    #[test]
+    fn a_pod_rests_after_a_slow_decision() {
+        let at = |millis: u64| Tick::default().plus(Duration::from_millis(millis));
+        let mut state = PodState::new(PodIdentity::default());
+        state.note_decision(at(0), at(1));
+        assert!(state.is_ready_to_plan(1));
+        for (ended, rested) in [(100, 500), (60_000, 65_000)] {
+            state.note_decision(at(0), at(ended));
+            state.wake_if_due(at(rested - 1));
+            assert!(!state.is_ready_to_plan(1));
+            state.wake_if_due(at(rested));
+            assert!(state.is_ready_to_plan(1));
+        }
     }
 }

@@ -75,7 +75,7 @@ impl OperationContext {
             self.resolve_variables(order, &mut container).await?;
             container = self.resolve_sub_paths(order, container).await?;
             self.write_hosts_file(order, &container)?;
-            self.make_mount_places(order, &container)?;
+            self.make_mount_places(order, &container).await?;
             self.provide_devices(order, &mut container).await?;
             let created = self.runtime.create_container(sandbox_id, sandbox, &container).await;
             created.map_err(of_runtime("CreateContainerError"))
@@ -393,14 +393,19 @@ impl OperationContext {
         })
     }
 
-    fn make_mount_places(&self, order: &Order, container: &ContainerConfig) -> Result<(), OrderFailure> {
-        let Some(pod) = order.pod.as_ref().filter(|_| self.node.mounts_volumes()) else {
+    async fn make_mount_places(&self, order: &Order, container: &ContainerConfig) -> Result<(), OrderFailure> {
+        let can_nest = self.node.mounts_volumes() && container.mounts.len() > 1;
+        let Some(pod) = order.pod.as_ref().filter(|_| can_nest) else {
             return Ok(());
         };
-        volume::nested::make_places(spec_of(pod), &container.mounts).map_err(|error| {
-            let message = format!("cannot make the place for a volume within another one: {error}");
-            failure("CreateContainerConfigError", message)
-        })
+        let (spec, mounts) = (spec_of(pod).clone(), container.mounts.clone());
+        let made = tokio::task::spawn_blocking(move || volume::nested::make_places(&spec, &mounts)).await;
+        made.map_err(std::io::Error::other)
+            .and_then(|made| made)
+            .map_err(|error| {
+                let message = format!("cannot make the place for a volume within another one: {error}");
+                failure("CreateContainerConfigError", message)
+            })
     }
 
     /// Returns the pod's address for hooks.

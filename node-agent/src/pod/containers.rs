@@ -1,6 +1,6 @@
 //! Latest run of a container, from the runtime's list and the journal.
 
-use crate::journal::{ContainerEnd, PodJournal, RunStart};
+use crate::journal::{ContainerEnd, ContainerJournal, PodJournal, RunStart};
 use crate::pod::restart;
 use crate::runtime::{ContainerInfo, ContainerState};
 use crate::time::Now;
@@ -115,8 +115,12 @@ pub(crate) fn exit_code_of_init(end: &ContainerEnd) -> i32 {
     }
 }
 
-/// Returns the latest run of a container. `containers` must already be recorded in the journal.
-pub(crate) fn newest_run<'a>(journal: &'a PodJournal, containers: &'a [ContainerInfo], name: &str) -> Run<'a> {
+/// Returns the latest run of a container. `entry` is its part of the journal, in which `containers` must already be recorded.
+pub(crate) fn newest_run<'a>(
+    entry: Option<&'a ContainerJournal>,
+    containers: &'a [ContainerInfo],
+    name: &str,
+) -> Run<'a> {
     let of_name = containers.iter().filter(|container| container.name == name);
     // A creation that was cut off can leave a second container of one run, which must not start beside the first.
     let order = |container: &'a ContainerInfo| {
@@ -128,7 +132,7 @@ pub(crate) fn newest_run<'a>(journal: &'a PodJournal, containers: &'a [Container
         Some(container) if container.state == ContainerState::Created => Run::Created(container),
         // Treat an unknown state as running, so that the container is never started twice.
         Some(container) if container.state != ContainerState::Exited => Run::Running(container),
-        Some(_) | None => match journal.containers.get(name).and_then(|entry| entry.last.as_ref()) {
+        Some(_) | None => match entry.and_then(|entry| entry.last.as_ref()) {
             Some(end) => Run::Ended(end),
             None => Run::Never,
         },

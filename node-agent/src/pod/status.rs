@@ -182,7 +182,7 @@ impl Builder<'_> {
         };
         let last = entry.and_then(|entry| entry.last.as_ref());
         let previous = entry.and_then(|entry| entry.previous.as_ref());
-        match newest_run(self.journal, &self.input.observed.containers, &container.name) {
+        match newest_run(entry, &self.input.observed.containers, &container.name) {
             Run::Never => status.state = Some(self.waiting_state(container)),
             Run::Created(_) => {
                 status.state = Some(self.waiting_state(container));
@@ -321,14 +321,10 @@ impl Builder<'_> {
             )
         });
         // Sidecars count too.
-        let sidecars = self
-            .spec
-            .init_containers
-            .iter()
-            .filter(|container| is_sidecar(container));
-        let mut waiting_main: Vec<String> = sidecars
-            .map(|container| container.name.clone())
-            .filter(|name| waiting_init.contains(name))
+        let with_statuses = self.spec.init_containers.iter().zip(init);
+        let mut waiting_main: Vec<String> = with_statuses
+            .filter(|(container, status)| is_sidecar(container) && !status.ready)
+            .map(|(container, _)| container.name.clone())
             .collect();
         waiting_main.extend(unready(containers));
         let is_ready = waiting_main.is_empty() && finished.is_none();

@@ -15,21 +15,13 @@ const USER_AGENT: &str = "kube-probe/1.36";
 /// Statuses of responses that redirect.
 const REDIRECTS: [u16; 5] = [301, 302, 303, 307, 308];
 
-/// Hosts to which redirects are followed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Follow {
-    /// Only the first one. A probe is about its pod.
-    SameHost,
-    All,
-}
-
 /// Sends a GET request. A status from 200 to 399 is a success.
 pub(super) async fn probe(
     container: &Container,
     http: &HttpGetAction,
     address: Option<IpAddr>,
 ) -> Result<Pass, Failure> {
-    match get(container, http, address, Follow::SameHost).await? {
+    match get(container, http, address).await? {
         200..300 => Ok(Pass::default()),
         300..400 => Ok(Pass {
             warning: Some("Probe terminated redirects".to_owned()),
@@ -44,16 +36,12 @@ pub(crate) async fn notify(
     http: &HttpGetAction,
     address: Option<IpAddr>,
 ) -> Result<(), Failure> {
-    get(container, http, address, Follow::All).await.map(drop)
+    get(container, http, address).await.map(drop)
 }
 
-/// Sends a GET request and follows redirects. Returns the last status.
-async fn get(
-    container: &Container,
-    http: &HttpGetAction,
-    address: Option<IpAddr>,
-    follow: Follow,
-) -> Result<u16, Failure> {
+/// Sends a GET request and returns the last status. Follows redirects only on the same host, so that a pod cannot reach the
+/// node's own listeners or its network through the agent.
+async fn get(container: &Container, http: &HttpGetAction, address: Option<IpAddr>) -> Result<u16, Failure> {
     let host = host_of(&http.host, address)?;
     let mut url = Url {
         is_secure: http.scheme.eq_ignore_ascii_case("HTTPS"),
@@ -81,7 +69,7 @@ async fn get(
         let Some(location) = location else { return Ok(status) };
         let next = url.join(location);
         let next = next.ok_or_else(|| broken(&format_args!("failed to parse Location header {location:?}")))?;
-        if follow == Follow::SameHost && next.host != host {
+        if next.host != host {
             return Ok(status);
         }
         has_own_host &= next.authority() == url.authority();

@@ -183,6 +183,11 @@ async fn a_hook_needs_any_response() {
     for (port, succeeds) in [
         (serve("HTTP/1.1 500 No\r\n\r\n").await, true),
         (closed_port().await, false),
+        // A redirect to another host is not followed. Nothing listens there.
+        (
+            serve("HTTP/1.1 302 Found\r\nLocation: http://127.0.0.2:1/\r\n\r\n").await,
+            true,
+        ),
     ] {
         let http = HttpGetAction {
             port: number(port),

@@ -69,8 +69,8 @@ impl ControlGroup {
         format!("/{}", directory.strip_prefix(root).unwrap_or(directory).display())
     }
 
-    /// Returns the number of processes and threads.
-    pub(super) fn processes(&self) -> Option<u64> {
+    /// Returns the number of threads of all processes.
+    pub(super) fn threads(&self) -> Option<u64> {
         let (Place::V1(directory) | Place::V2(directory)) = self.processes.as_ref()?;
         number(&directory.join("pids.current"))
     }

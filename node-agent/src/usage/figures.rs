@@ -89,7 +89,7 @@ impl ControlGroup {
         let mut figures = Figures {
             cpu_nanos: counters.cpu_nanos,
             processes: processes_below(directory).len() as u64,
-            threads: self.processes().unwrap_or(0),
+            threads: self.threads().unwrap_or(0),
             ..Figures::default()
         };
         read_cpu_times(&self.cpu, &mut figures);

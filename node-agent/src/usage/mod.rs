@@ -194,7 +194,7 @@ impl Meter {
             let sample = self.samples.get(&info.id)?;
             let source = self.sources.get(&info.id)?.clone();
             let processes = match &source {
-                Source::Group(group) => group.processes().unwrap_or(0),
+                Source::Group(group) => group.threads().unwrap_or(0),
                 Source::Session(_) => 0,
             };
             Some(MeasuredContainer {

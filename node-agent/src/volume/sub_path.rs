@@ -19,6 +19,8 @@ use std::path::{Component, Path, PathBuf};
 
 /// Maximum number of links followed for one path.
 const LINKS_MAX: u32 = 40;
+/// Maximum number of directories within each other. Each needs an open file.
+const DEPTH_MAX: usize = 128;
 /// Directory of these mounts, beside the pod's volumes.
 const MOUNTS: &str = "volume-subpaths";
 
@@ -78,6 +80,11 @@ fn open_beneath(root: &Path, relative: &Path) -> io::Result<OwnedFd> {
                 return Err(refused("leads out of the volume"));
             }
             continue;
+        }
+        if opened.len() > DEPTH_MAX {
+            return Err(refused(&format!(
+                "has more than {DEPTH_MAX} directories within each other"
+            )));
         }
         let Some(parent) = opened.last() else { break };
         let next = open_or_make(parent, &part, mode)?;
@@ -206,6 +213,14 @@ mod tests {
         ] {
             assert!(path_of(&root, bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_path_has_a_limited_depth_also_through_links() {
+        let (_directory, root, _) = volume();
+        symlink("a/".repeat(DEPTH_MAX), root.join("deep")).unwrap();
+        assert!(path_of(&root, "deep").is_ok());
+        assert!(path_of(&root, "deep/a").is_err());
     }
 
     #[test]

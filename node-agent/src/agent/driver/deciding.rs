@@ -14,10 +14,7 @@ impl Driver {
     pub(super) fn decide_all(&mut self) {
         let now = Now::read();
         for state in self.pods.values_mut() {
-            if state.wake_at.is_some_and(|wake_at| wake_at <= now.tick) {
-                state.wake_at = None;
-                state.is_dirty = true;
-            }
+            state.wake_if_due(now.tick);
         }
         let ready = self
             .pods
@@ -27,7 +24,11 @@ impl Driver {
         let mut uids: Vec<(i64, String)> = ready.map(|(uid, state)| (state.created_at(), uid.clone())).collect();
         uids.sort();
         for (_, uid) in uids {
+            let began = Now::read().tick;
             self.decide(&uid, now);
+            if let Some(state) = self.pods.get_mut(&uid) {
+                state.note_decision(began, Now::read().tick);
+            }
         }
     }
 

@@ -61,11 +61,11 @@ impl Driver {
         let follow = attempt
             .filter(|_| follows)
             .map(|attempt| (uid, logs.container, attempt));
-        let permit = Arc::clone(&self.log_permits).try_acquire_owned();
+        let slot = self.log_slots.take(&logs.namespace);
         let job = LogJob {
             request_id: command.request_id,
             server,
-            source: if permit.is_ok() {
+            source: if slot.is_some() {
                 source
             } else {
                 Err("too many logs are being read on this node; close some, and try again".to_owned())
@@ -76,7 +76,7 @@ impl Driver {
         };
         let cluster = self.cluster.clone();
         self.tasks.spawn(async move {
-            let _permit = permit.ok();
+            let _slot = slot;
             session::send_logs(cluster, job).await;
         });
     }

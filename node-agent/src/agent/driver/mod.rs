@@ -1,4 +1,4 @@
-//! Event loop of the agent. Starts at most one operation per pod at a time.
+//! Event loop of the agent. Starts only a few operations per pod at a time.
 //!
 //! After each event it does the same: list the runtime if due, decide on changed pods, run due probes, publish the
 //! running containers. The loop never waits for the runtime or the cluster; tasks do the work and report back as
@@ -15,6 +15,7 @@ mod plugins;
 mod pressure;
 mod probing;
 mod resizing;
+mod slots;
 mod static_pods;
 mod streaming;
 mod tidying;
@@ -46,11 +47,12 @@ use crate::usage::monitor::Monitor;
 use ending::Ending;
 use listing::RuntimeReadiness;
 use pressure::{Relief, Survey};
+use slots::StreamSlots;
 use static_pods::Static;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -122,8 +124,8 @@ pub(in crate::agent) struct Driver {
     session: JoinSet<()>,
     documents: Documents,
     tasks: JoinSet<()>,
-    log_permits: Arc<Semaphore>,
-    stream_permits: Arc<Semaphore>,
+    log_slots: StreamSlots,
+    stream_slots: StreamSlots,
     health: watch::Sender<Health>,
     running: watch::Sender<RunningContainers>,
     reporter: Reporter,
@@ -226,8 +228,8 @@ impl Driver {
             session,
             documents,
             tasks: JoinSet::new(),
-            log_permits: Arc::new(Semaphore::new(limits::LOG_STREAMS_MAX)),
-            stream_permits: Arc::new(Semaphore::new(limits::STREAMS_MAX)),
+            log_slots: StreamSlots::new(limits::LOG_STREAMS_MAX),
+            stream_slots: StreamSlots::new(limits::STREAMS_MAX),
             health,
             running,
             reporter,
@@ -290,8 +292,8 @@ impl Driver {
                 break;
             }
             let wake_at = self.next_wake();
+            // No branch comes first: the events of a busy pod must not keep new assignments waiting.
             tokio::select! {
-                biased;
                 () = shutdown.cancelled(), if !self.ending.is_signalled() => if self.on_signal() {
                     break;
                 },
@@ -460,7 +462,10 @@ impl Driver {
 
     fn next_wake(&self) -> Instant {
         let now = Now::read();
-        let wakes = self.pods.values().filter_map(|state| state.wake_at);
+        let wakes = self
+            .pods
+            .values()
+            .flat_map(|state| state.wake_at.into_iter().chain(state.rests_until));
         let probes = self.pods.values().flat_map(|state| {
             let next = |(id, started_at, container): (String, Tick, _)| {
                 let probes = state.probes.get(&id).copied().unwrap_or_else(ProbeState::default);

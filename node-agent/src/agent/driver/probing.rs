@@ -6,6 +6,7 @@ use crate::pod::probe::{ProbeKind, probe_of};
 use crate::pod::spec::spec_of;
 use crate::prober::{self, Pass, Problem};
 use crate::time::Now;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Driver {
@@ -58,13 +59,9 @@ impl Driver {
         for (uid, state) in &mut self.pods {
             state.adopt_probes(now);
             let containers = state.probed_containers(now);
-            state
-                .probes
-                .retain(|id, _| containers.iter().any(|(running, _, _)| running == id));
-            state
-                .observed
-                .probes
-                .retain(|id, _| containers.iter().any(|(running, _, _)| running == id));
+            let running: BTreeSet<&str> = containers.iter().map(|(id, _, _)| id.as_str()).collect();
+            state.probes.retain(|id, _| running.contains(id.as_str()));
+            state.observed.probes.retain(|id, _| running.contains(id.as_str()));
             let (address, is_ending) = (state.probe_address(host), state.is_ending());
             for (id, started_at, container) in containers {
                 let probes = state.probes.get(&id).copied().unwrap_or_default();
@@ -77,9 +74,9 @@ impl Driver {
                     }
                     let (runtime, events) = (Arc::clone(&self.context.runtime), self.own_events.clone());
                     let (permits, uid) = (self.context.permits.clone(), uid.clone());
-                    let (container, id) = (container.clone(), id.clone());
+                    let (container, id, queue) = (container.clone(), id.clone(), state.probe_queue.clone());
                     self.tasks.spawn(async move {
-                        let _permit = permits.for_probe().await;
+                        let _permit = permits.for_probe(&queue).await;
                         let outcome = match probe_of(&container, kind) {
                             Some(probe) => prober::run(runtime.as_ref(), &container, &id, address, probe).await,
                             None => Ok(Pass::default()),

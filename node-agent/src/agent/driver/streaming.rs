@@ -12,8 +12,9 @@ use trireme_proto::v1::{StreamRequest, stream_target::Action};
 impl Driver {
     /// Opens a stream for the server that requested it.
     pub(super) fn open_stream(&mut self, server: String, request: StreamRequest) {
-        let action = request.target.and_then(|target| target.action);
-        let target = match (action, self.pods.get(&self.own_uid(&request.pod_uid))) {
+        let wanted = request.target.unwrap_or_default();
+        let slot = self.stream_slots.take(&wanted.namespace);
+        let target = match (wanted.action, self.pods.get(&self.own_uid(&request.pod_uid))) {
             (Some(Action::Image(action)), _) => Ok(StreamSource::Images(self.image_service(), action)),
             (Some(Action::Document(_)), _) => Ok(StreamSource::Documents(self.documents.clone())),
             (Some(Action::Proxy(proxy)), Some(state)) => {
@@ -29,11 +30,10 @@ impl Driver {
             (action, Some(state)) => target_of(state, action).map(StreamSource::Runtime),
             (_, None) => Err("the pod is not on this node".to_owned()),
         };
-        let permit = Arc::clone(&self.stream_permits).try_acquire_owned();
         let job = StreamJob {
             request_id: request.request_id,
             server,
-            target: if permit.is_ok() {
+            target: if slot.is_some() {
                 target
             } else {
                 Err("too many streams are open on this node; close some, and try again".to_owned())
@@ -41,7 +41,7 @@ impl Driver {
         };
         let (cluster, runtime) = (self.cluster.clone(), Arc::clone(&self.context.runtime));
         self.tasks.spawn(async move {
-            let _permit = permit.ok();
+            let _slot = slot;
             session::serve_stream(cluster, runtime, job).await;
         });
     }

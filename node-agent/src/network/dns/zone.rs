@@ -13,6 +13,8 @@ use crate::network::state::NetworkState;
 
 /// Version of the specification that the records follow, told at `dns-version`.
 const SPECIFICATION: &str = "1.1.0";
+/// Maximum number of `SRV` records that are built for a name. No DNS message has room for as many.
+const PORT_RECORDS_MAX: usize = 4_096;
 
 /// Meaning of a name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,7 +153,8 @@ fn of_service(state: &NetworkState, service: &NetworkService, wanted: Wanted) ->
             let records = service
                 .ports
                 .iter()
-                .filter_map(|port| port_record(port.port, &own_name));
+                .filter_map(|port| port_record(port.port, &own_name))
+                .take(PORT_RECORDS_MAX);
             distinct(records.collect())
         }
     })
@@ -174,7 +177,8 @@ fn of_endpoints(
             let mut records = Vec::new();
             for endpoint in endpoints {
                 let target = format!("{}.{own_name}", host_of(endpoint));
-                records.extend(endpoint.ports.iter().filter_map(|port| port_record(*port, &target)));
+                let of_endpoint = endpoint.ports.iter().filter_map(|port| port_record(*port, &target));
+                records.extend(of_endpoint.take(PORT_RECORDS_MAX - records.len()));
             }
             records
         }
@@ -336,6 +340,17 @@ mod tests {
             ready,
             ..NetworkEndpoint::default()
         }
+    }
+
+    #[test]
+    fn many_ports_make_a_limited_number_of_records() {
+        let many = ["10.128.0.5", "10.128.0.6"].map(|address| NetworkEndpoint {
+            ports: (1..=3_000).collect(),
+            ..endpoint(address, "", true)
+        });
+        let (service, endpoints) = (NetworkService::default(), many.each_ref());
+        let found = of_endpoints(&state(), &service, &endpoints, Wanted::Ports);
+        assert!(matches!(found, Found::Records(records) if records.len() == PORT_RECORDS_MAX));
     }
 
     #[test]

@@ -77,6 +77,8 @@ struct Machine<'a> {
     /// An earlier container is about to start for the first time. The later ones wait for it and for its postStart hook, because
     /// some programs need the one before them.
     is_start_pending: bool,
+    /// An earlier container has asked for a new run in this plan.
+    has_start: bool,
 }
 
 impl<'a> Machine<'a> {
@@ -90,6 +92,7 @@ impl<'a> Machine<'a> {
             waiting: BTreeMap::new(),
             wake_at: None,
             is_start_pending: false,
+            has_start: false,
         }
     }
 
@@ -449,7 +452,8 @@ impl<'a> Machine<'a> {
     /// Returns true if a running container has no startup probe or the probe has succeeded. Containers after a sidecar
     /// wait for this.
     fn has_started(&self, container: &Container) -> bool {
-        let run = newest_run(&self.journal, &self.input.observed.containers, &container.name);
+        let entry = self.journal.containers.get(&container.name);
+        let run = newest_run(entry, &self.input.observed.containers, &container.name);
         let Run::Running(info) = run else { return false };
         let verdict = self.input.observed.probes.get(&info.id);
         container.startup_probe.is_none() || verdict.is_some_and(|verdict| verdict.started)
@@ -487,12 +491,9 @@ impl<'a> Machine<'a> {
         let policy = RestartPolicy::parse(&spec.restart_policy);
         let mut succeeded = true;
         for container in &spec.containers {
-            let floor = self
-                .journal
-                .containers
-                .get(&container.name)
-                .map_or(0, |entry| entry.floor);
-            match newest_run(&self.journal, &self.input.observed.containers, &container.name) {
+            let entry = self.journal.containers.get(&container.name);
+            let floor = entry.map_or(0, |entry| entry.floor);
+            match newest_run(entry, &self.input.observed.containers, &container.name) {
                 Run::Ended(end)
                     if end.attempt >= floor
                         && self.after_run(container, policy, (end.attempt, end.exit_code)) == AfterEnd::Rest =>

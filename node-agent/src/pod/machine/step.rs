@@ -66,9 +66,9 @@ impl Machine<'_> {
             self.is_start_pending |= self.is_first_run(sandbox, container);
             return Step::Wait;
         }
-        let journal = self.journal.clone();
-        let floor = journal.containers.get(&container.name).map_or(0, |entry| entry.floor);
-        let run = newest_run(&journal, &self.input.observed.containers, &container.name);
+        let entry = self.journal.containers.get(&container.name).cloned();
+        let floor = entry.as_ref().map_or(0, |entry| entry.floor);
+        let run = newest_run(entry.as_ref(), &self.input.observed.containers, &container.name);
         if let Run::Ended(end) = run
             && has_other_image(container, &end.image)
             && let Some(entry) = self.journal.containers.get_mut(&container.name)
@@ -216,6 +216,10 @@ impl Machine<'_> {
                 let hooks = container.lifecycle.as_ref();
                 if hooks.is_some_and(|hooks| hooks.post_start.is_some()) {
                     self.journal.pending_hooks.insert(container.name.clone(), attempt);
+                }
+                // A plan has one operation, and describing the sandbox takes a look at every container.
+                if std::mem::replace(&mut self.has_start, true) {
+                    return Step::Wait;
                 }
                 Step::Do(Operation::RunContainer {
                     sandbox_id: sandbox.id.clone(),
