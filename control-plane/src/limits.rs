@@ -33,6 +33,9 @@ pub const REQUEST_MAX_BYTES: usize = 3 << 20;
 /// Largest message that is no stored object, in bytes: the options of a deletion, a scale, a binding, an eviction.
 pub const OPTIONS_MAX_BYTES: usize = 512 << 10;
 
+/// Size of a body in bytes from which a write is computed outside the runtime's worker threads.
+pub const LARGE_WRITE_BYTES: usize = 64 << 10;
+
 /// Longest patch in an error message, in bytes.
 pub const PATCH_SHOWN_BYTES: usize = 1 << 10;
 
@@ -405,6 +408,17 @@ pub const DEFAULT_ROLES_RETRY: Duration = Duration::from_millis(200);
 /// Maximum number of connections of one listener.
 pub const CONNECTIONS_MAX: usize = 20_000;
 
+/// Number of connections that each address can have, whatever others do.
+pub const ADDRESS_CONNECTIONS: usize = 128;
+
+/// Number of connections of a node that do not count for its address. Each log and each stream into a pod needs one.
+pub const NODE_CONNECTIONS: usize = 2_048;
+
+/// Number of further connections that all addresses share; users have as many of their own. It lets 5,000 nodes behind one address
+/// connect at the same time.
+pub const SHARED_CONNECTIONS: usize = 6_144;
+const _: () = assert!(2 * SHARED_CONNECTIONS + NODE_CONNECTIONS < CONNECTIONS_MAX);
+
 /// Time limit for a TLS handshake.
 pub const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -431,11 +445,17 @@ pub const STRANGERS_UNFINISHED_BYTES: usize = 64 << 20;
 pub const UNFINISHED_SHARES: usize = 4;
 
 /// Number of counters over which callers are spread by chance. Callers with the same counter share its limit.
-pub const UNFINISHED_COUNTERS: usize = 256;
+pub const CALLER_COUNTERS: usize = 256;
 
 /// Maximum number of watches of one user, or of the accounts of one namespace, that are starting or have unsent data. Further ones
 /// are refused.
 pub const UNREAD_WATCHES_MAX: usize = 256;
+/// Maximum estimated memory of all open watches of one user, or of the accounts of one namespace, in bytes.
+pub const OPEN_WATCHES_BYTES: usize = 512 << 20;
+/// Estimated memory of a watch without selectors, in bytes.
+pub const WATCH_BYTES: usize = 16 << 10;
+/// Estimated memory of a parsed selector for each byte of its text.
+pub const SELECTOR_BYTES_A_BYTE: usize = 32;
 
 /// Size that is counted for a request without credentials before its body, in bytes. Its headers can be as large.
 pub const STRANGER_HEAD_BYTES: usize = 64 << 10;
@@ -571,6 +591,9 @@ pub const LISTENING_GAP: Duration = Duration::from_secs(5);
 /// Delay of an assignment message, so that pods that are bound together share one.
 pub const ASSIGNMENTS_DEBOUNCE: Duration = Duration::from_millis(20);
 
+/// Maximum number of open calls of one node for its session, its assignments and the network state. An agent needs three, and more
+/// while the server has not noticed that its earlier connections are lost.
+pub const NODE_CALLS_MAX: usize = 32;
 /// Maximum number of commands that wait for an agent.
 pub const SESSION_COMMANDS_IN_FLIGHT: usize = 64;
 
@@ -593,8 +616,12 @@ pub const SPDY_STREAMS_DEADLINE: Duration = Duration::from_secs(30);
 /// client has not read yet.
 pub const STREAM_CLOSE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Largest WebSocket message of a client, in bytes.
-pub const WEBSOCKET_MESSAGE_MAX_BYTES: usize = 16 << 20;
+/// Largest WebSocket message of a client, in bytes. A message is held as a whole.
+pub const WEBSOCKET_MESSAGE_MAX_BYTES: usize = 1 << 20;
+/// The same for the standard input of a command. Some clients send a whole file as one message.
+pub const WEBSOCKET_INPUT_MAX_BYTES: usize = 16 << 20;
+/// Number of commands in one namespace that can get such large messages at the same time.
+pub const WEBSOCKET_LARGE_INPUTS_MAX: usize = 16;
 
 /// Largest piece of data in one frame of a stream into a pod, in bytes. Clients may send more at a time.
 pub const STREAM_PIECE_MAX_BYTES: usize = 256 << 10;
@@ -605,14 +632,25 @@ pub const FORWARDED_CONNECTIONS_MAX: usize = 1_024;
 /// Maximum number of a service's endpoints that are looked up for one proxied request.
 pub const PROXY_ENDPOINTS_TRIED_MAX: usize = 8;
 
-/// Bytes of a proxied HTML page that are searched for links at a time. Compressed ones can be a thousand times as many.
+/// Bytes of a proxied HTML page that are searched for links at a time.
 pub const PROXY_PAGE_PIECE_BYTES: usize = 4 << 10;
+/// Bytes of a compressed page that are unpacked at a time. They can become a thousand times as many.
+pub const PROXY_COMPRESSED_PIECE_BYTES: usize = 256;
+/// Longest path of a proxy that is put before the links of a page, in bytes. With a longer one, the page stays as it is.
+pub const PROXY_PREFIX_MAX_BYTES: usize = 512;
 
 /// Longest HTML tag whose links are rewritten, in bytes.
 pub const PROXY_TAG_MAX_BYTES: usize = 64 << 10;
 
 /// Maximum number of pod status updates of one report that are stored concurrently.
 pub const STATUS_REPORTS_CONCURRENT: usize = 32;
+
+/// Maximum size of these statuses on the wire, in bytes. Decoded, they can be some hundred times as large. A larger one is stored alone.
+pub const STATUS_REPORTS_CONCURRENT_BYTES: usize = 128 << 10;
+
+/// Maximum number of logs and streams that a server has open to the pods of one namespace. Each can need a connection to another
+/// server.
+pub const NAMESPACE_STREAMS_MAX: usize = 2_048;
 
 /// First delay before a failed reconcile is repeated, in milliseconds. It doubles each time.
 pub const RECONCILE_RETRY_INITIAL_MS: u64 = 50;
@@ -665,6 +703,10 @@ pub const API_SERVER_MISSED_CALLS: u32 = 3;
 
 /// Bytes of entries with which a message of network state ends; the rest of them follow in further messages.
 pub const NETWORK_MESSAGE_BYTES: usize = 4 << 20;
+
+/// Maximum number of texts and messages in the lists of one gRPC message. Each needs two bytes on the wire, and about a hundred in
+/// memory. The usage of [`USAGE_REPORT_PODS_MAX`] pods with 20 containers each fits.
+pub const MESSAGE_ITEMS_MAX: usize = 100_000;
 
 /// Largest message of a node agent, in bytes.
 pub const NODE_MESSAGE_MAX_BYTES: usize = 8 << 20;

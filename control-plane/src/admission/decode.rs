@@ -7,11 +7,13 @@ use trireme_logic::{
     json,
     kind::KindInfo,
     kinds,
+    limits::FIELD_PATH_BYTES,
     object::{KindOps, Object},
     patch::Patch,
 };
 use trireme_proto::{
     api::{autoscaling::v1::Scale, core::v1::Binding, meta::v1::ManagedFieldsEntry},
+    schema,
     v1::Encoding,
     wire,
 };
@@ -189,7 +191,12 @@ where
 {
     check_size(body.len(), limits::OPTIONS_MAX_BYTES)?;
     match encoding {
-        Encoding::Protobuf => M::decode(body).map_err(|error| no_message(kind, &error)),
+        Encoding::Protobuf => {
+            if let Some(schema) = schema::messages().iter().find(|message| message.name == kind) {
+                wire::check_messages(schema, &body).map_err(|error| no_message(kind, &error))?;
+            }
+            M::decode(body).map_err(|error| no_message(kind, &error))
+        }
         Encoding::Json => {
             check_extent(&body)?;
             serde_json::from_slice(&body).map_err(|error| no_message(kind, &error))
@@ -253,7 +260,10 @@ fn read_json(
     validation: Validation,
 ) -> Result<Decoded, ApiError> {
     check_type(ops, body)?;
-    let mut note = |path: String| remarks.push(format!("unknown field {path:?}"));
+    let mut note = |path: String| {
+        let path = &path[..path.floor_char_boundary(FIELD_PATH_BYTES)];
+        remarks.push(format!("unknown field {path:?}"));
+    };
     let mut object = ops
         .from_json(body, &mut note)
         .map_err(|error| not_readable(ops.info(), &error))?;
@@ -444,6 +454,16 @@ mod tests {
             ..Pod::default()
         }
         .encode_to_vec()
+    }
+
+    #[test]
+    fn the_items_of_a_binding_are_counted_too() {
+        let mut binding = Binding::default();
+        let owners = &mut binding.metadata.get_or_insert_default().owner_references;
+        owners.resize_with(trireme_proto::limits::MESSAGES_MAX, Default::default);
+        let body = prost::Message::encode_to_vec(&binding);
+        let error = decode_binding(body.into(), Encoding::Protobuf).expect_err("too many");
+        assert!(error.message().contains("more than 50000 objects"), "{error}");
     }
 
     #[test]

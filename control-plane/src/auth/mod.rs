@@ -9,6 +9,7 @@
 
 mod authenticators;
 mod authorizer;
+mod budget;
 mod calls;
 mod credentials;
 mod external;
@@ -26,6 +27,7 @@ mod viewer;
 pub(crate) use authenticators::ActiveAuthenticators;
 pub use authenticators::{AuthenticationConfig, Authenticators};
 pub use authorizer::{Authorizer, NodeName, NodeObjects};
+pub(crate) use budget::{Budget, CallerBudgets, Slot, tenant_of};
 #[cfg(test)]
 pub(crate) use calls::all_methods;
 pub use calls::{Caller, caller_of, permitted_roles};

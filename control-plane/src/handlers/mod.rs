@@ -13,6 +13,7 @@ mod explain;
 mod explain_custom;
 mod images;
 mod keys;
+mod large_writes;
 mod logs;
 mod metrics;
 mod proxy;

@@ -1,5 +1,7 @@
 //! Implements get, create, update, patch, apply and delete for both REST and gRPC.
 
+use std::pin::{Pin, pin};
+
 use bytes::Bytes;
 use trireme_logic::{
     admission::{Operation, PodSecurityStandard},
@@ -10,6 +12,7 @@ use trireme_proto::{
     v1::Encoding,
 };
 
+use super::large_writes;
 use crate::{
     admission::{Decoded, Validation, decode_binding, decode_scale},
     auth::{RequestInfo, RequestPermit, Subresource},
@@ -140,6 +143,18 @@ fn require_stored(info: &RequestInfo) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Runs a write when it has its seats.
+async fn run_write<T>(
+    registry: &Registry,
+    permit: &RequestPermit,
+    body_bytes: usize,
+    write: Pin<&mut impl Future<Output = Result<T, ApiError>>>,
+) -> Result<T, ApiError> {
+    require_stored(permit.request())?;
+    let _seat = registry.acquire_seat(permit, body_bytes).await?;
+    large_writes::run(body_bytes, write).await
+}
+
 /// Reads an object or a subresource.
 pub(crate) async fn get(registry: &Registry, permit: &RequestPermit, from: ReadFrom) -> Result<Outcome, ApiError> {
     let info = permit.request();
@@ -163,46 +178,48 @@ pub(crate) async fn create(
     options: WriteOptions,
 ) -> Result<Written, ApiError> {
     let info = permit.request();
-    require_stored(info)?;
-    let _seat = registry.acquire_seat(permit, sent.body.len()).await?;
-    if info.subresource() == Subresource::Eviction {
-        let eviction = Eviction::decode(&sent.body, sent.encoding)?;
-        let kind = ("policy", "v1", "Eviction");
-        let reviewed = registry.review_order(permit, Operation::Create, kind, eviction, options.dry_run);
-        let eviction = reviewed.await?;
-        let deleted = registry.evict(permit, info.key(), eviction, options.dry_run).await?;
-        return Ok(deleted.stored.into());
-    }
-    if info.subresource() == Subresource::Binding {
-        let binding = decode_binding(sent.body, sent.encoding)?;
-        let reviewed = registry.review_order(
-            permit,
-            Operation::Create,
-            ("", "v1", "Binding"),
-            binding,
-            options.dry_run,
-        );
-        let binding = reviewed.await?;
-        let changed = registry
-            .create_binding(permit, info.key(), &binding, options.dry_run)
-            .await?;
-        return Ok(changed.stored.into());
-    }
-    note_sent(permit, &sent.body, sent.encoding);
-    let mut decoded = Decoded::decode(permit, sent.body, sent.encoding, options.validation)?;
-    let warnings = decoded.take_warnings();
-    // The record of a refused object names it, too. The name is not validated yet.
-    let name = &decoded.object().metadata().name;
-    if (1..=limits::AUDIT_TEXT_MAX_BYTES).contains(&name.len()) {
-        permit.identity().note(|notes| notes.set_name(name));
-    }
-    let stored = registry.create(permit, decoded, options.dry_run).await?;
-    let changed = Changed {
-        stored,
-        before: None,
-        gone: false,
+    let body_bytes = sent.body.len();
+    let write = async move {
+        if info.subresource() == Subresource::Eviction {
+            let eviction = Eviction::decode(&sent.body, sent.encoding)?;
+            let kind = ("policy", "v1", "Eviction");
+            let reviewed = registry.review_order(permit, Operation::Create, kind, eviction, options.dry_run);
+            let eviction = reviewed.await?;
+            let deleted = registry.evict(permit, info.key(), eviction, options.dry_run).await?;
+            return Ok(deleted.stored.into());
+        }
+        if info.subresource() == Subresource::Binding {
+            let binding = decode_binding(sent.body, sent.encoding)?;
+            let reviewed = registry.review_order(
+                permit,
+                Operation::Create,
+                ("", "v1", "Binding"),
+                binding,
+                options.dry_run,
+            );
+            let binding = reviewed.await?;
+            let changed = registry
+                .create_binding(permit, info.key(), &binding, options.dry_run)
+                .await?;
+            return Ok(changed.stored.into());
+        }
+        note_sent(permit, &sent.body, sent.encoding);
+        let mut decoded = Decoded::decode(permit, sent.body, sent.encoding, options.validation)?;
+        let warnings = decoded.take_warnings();
+        // The record of a refused object names it, too. The name is not validated yet.
+        let name = &decoded.object().metadata().name;
+        if (1..=limits::AUDIT_TEXT_MAX_BYTES).contains(&name.len()) {
+            permit.identity().note(|notes| notes.set_name(name));
+        }
+        let stored = registry.create(permit, decoded, options.dry_run).await?;
+        let changed = Changed {
+            stored,
+            before: None,
+            gone: false,
+        };
+        Written::with_warnings(registry, permit, changed, warnings).await
     };
-    Written::with_warnings(registry, permit, changed, warnings).await
+    run_write(registry, permit, body_bytes, pin!(write)).await
 }
 
 /// Replaces an object or a subresource. Returns true if that created the object.
@@ -213,22 +230,24 @@ pub(crate) async fn update(
     options: WriteOptions,
 ) -> Result<(Written, bool), ApiError> {
     let info = permit.request();
-    require_stored(info)?;
-    let _seat = registry.acquire_seat(permit, sent.body.len()).await?;
-    let (ops, key) = (info.ops(), info.key());
-    if info.subresource() == Subresource::Scale {
-        let scale = decode_scale(sent.body, sent.encoding)?;
-        let changed = registry.update_scale(permit, ops, key, &scale, options.dry_run).await?;
-        return Ok((changed.into(), false));
-    }
-    note_sent(permit, &sent.body, sent.encoding);
-    let mut decoded = Decoded::decode(permit, sent.body, sent.encoding, options.validation)?;
-    let warnings = decoded.take_warnings();
-    let (changed, created) = registry
-        .update_or_create(permit, decoded, info.subresource(), options.dry_run)
-        .await?;
-    let written = Written::with_warnings(registry, permit, changed, warnings).await?;
-    Ok((written, created))
+    let body_bytes = sent.body.len();
+    let write = async move {
+        let (ops, key) = (info.ops(), info.key());
+        if info.subresource() == Subresource::Scale {
+            let scale = decode_scale(sent.body, sent.encoding)?;
+            let changed = registry.update_scale(permit, ops, key, &scale, options.dry_run).await?;
+            return Ok((changed.into(), false));
+        }
+        note_sent(permit, &sent.body, sent.encoding);
+        let mut decoded = Decoded::decode(permit, sent.body, sent.encoding, options.validation)?;
+        let warnings = decoded.take_warnings();
+        let (changed, created) = registry
+            .update_or_create(permit, decoded, info.subresource(), options.dry_run)
+            .await?;
+        let written = Written::with_warnings(registry, permit, changed, warnings).await?;
+        Ok((written, created))
+    };
+    run_write(registry, permit, body_bytes, pin!(write)).await
 }
 
 /// Patches an object or a subresource.
@@ -240,25 +259,27 @@ pub(crate) async fn patch(
     options: WriteOptions,
 ) -> Result<Written, ApiError> {
     let info = permit.request();
-    require_stored(info)?;
-    let _seat = registry.acquire_seat(permit, patch.len()).await?;
-    let (ops, key, part) = (info.ops(), info.key(), info.subresource());
-    let WriteOptions { dry_run, validation } = options;
-    note_sent(permit, &patch, Encoding::Json);
-    if part == Subresource::Scale {
-        let changed = registry
-            .patch_scale(permit, ops, key, (patch_type, &patch), dry_run)
-            .await?;
-        return Ok(changed.into());
-    }
-    let wanted = registry::PatchRequest {
-        patch_type,
-        patch,
-        validation,
-        dry_run,
+    let body_bytes = patch.len();
+    let write = async move {
+        let (ops, key, part) = (info.ops(), info.key(), info.subresource());
+        let WriteOptions { dry_run, validation } = options;
+        note_sent(permit, &patch, Encoding::Json);
+        if part == Subresource::Scale {
+            let changed = registry
+                .patch_scale(permit, ops, key, (patch_type, &patch), dry_run)
+                .await?;
+            return Ok(changed.into());
+        }
+        let wanted = registry::PatchRequest {
+            patch_type,
+            patch,
+            validation,
+            dry_run,
+        };
+        let (changed, warnings) = registry.patch(permit, ops, part, key, &wanted).await?;
+        Written::with_warnings(registry, permit, changed, warnings).await
     };
-    let (changed, warnings) = registry.patch(permit, ops, part, key, &wanted).await?;
-    Written::with_warnings(registry, permit, changed, warnings).await
+    run_write(registry, permit, body_bytes, pin!(write)).await
 }
 
 /// Applies a configuration with server-side apply. Returns true if this created the object.
@@ -270,23 +291,25 @@ pub(crate) async fn apply(
     options: WriteOptions,
 ) -> Result<(Written, bool), ApiError> {
     let info = permit.request();
-    require_stored(info)?;
-    let _seat = registry.acquire_seat(permit, config.len()).await?;
-    let (ops, key, part) = (info.ops(), info.key(), info.subresource());
-    let WriteOptions { dry_run, validation } = options;
-    note_sent(permit, &config, Encoding::Json);
-    let wanted = registry::ApplyRequest {
-        config,
-        force,
-        validation,
-        dry_run,
+    let body_bytes = config.len();
+    let write = async move {
+        let (ops, key, part) = (info.ops(), info.key(), info.subresource());
+        let WriteOptions { dry_run, validation } = options;
+        note_sent(permit, &config, Encoding::Json);
+        let wanted = registry::ApplyRequest {
+            config,
+            force,
+            validation,
+            dry_run,
+        };
+        if part == Subresource::Scale {
+            return Ok((registry.apply_scale(permit, ops, key, &wanted).await?.into(), false));
+        }
+        let applied = registry.apply(permit, ops, part, key, &wanted).await?;
+        let written = Written::with_warnings(registry, permit, applied.changed, applied.warnings).await?;
+        Ok((written, applied.created))
     };
-    if part == Subresource::Scale {
-        return Ok((registry.apply_scale(permit, ops, key, &wanted).await?.into(), false));
-    }
-    let applied = registry.apply(permit, ops, part, key, &wanted).await?;
-    let written = Written::with_warnings(registry, permit, applied.changed, applied.warnings).await?;
-    Ok((written, applied.created))
+    run_write(registry, permit, body_bytes, pin!(write)).await
 }
 
 /// Deletes an object, or marks it for deletion.

@@ -139,6 +139,9 @@ impl Driver {
 
     fn touch(&mut self, change: &Change) {
         self.context.observe_change(change);
+        if change.is_only_pod_version() {
+            return;
+        }
         let (controllers, queue) = (&self.controllers, &mut self.queue);
         self.context.world.read(|world| {
             for (index, controller) in controllers.iter().enumerate() {

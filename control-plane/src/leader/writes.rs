@@ -25,7 +25,7 @@ use crate::{
 /// Result of a list of writes.
 #[derive(Debug)]
 pub(super) struct Written {
-    /// The highest revision written; 0 if nothing changed.
+    /// The highest revision written, or seen by an outdated deletion of a pod; else 0.
     pub(super) revision: i64,
     /// The failure that ended the list. Later writes were not executed.
     pub(super) failure: Option<Failure>,
@@ -194,6 +194,10 @@ async fn write_one(registry: &Registry, permit: &Permit, write: Write) -> Result
                 ..DeleteOptions::default()
             };
             match registry.delete(permit, known(info)?, &key, &options).await {
+                // Not every new version of a pod queues keys. The revision queues this one when the world has that version.
+                Err(error) if error.reason() == Reason::Conflict && (info.group, info.plural) == ("", "pods") => {
+                    Ok(registry.applied_revision())
+                }
                 Err(error) if matches!(error.reason(), Reason::NotFound | Reason::Conflict) => Ok(0),
                 other => other.map(|deleted| deleted.stored.revision()),
             }

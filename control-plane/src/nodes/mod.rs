@@ -11,7 +11,7 @@ mod metrics;
 pub(crate) mod network_feed;
 pub(crate) mod sessions;
 mod streams;
-mod tunnel;
+pub(crate) mod tunnel;
 pub(crate) mod usage;
 
 pub(crate) use access::WorldNodeObjects;

@@ -6,7 +6,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Mutex, MutexGuard,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -19,7 +19,13 @@ use trireme_proto::v1::{
     FetchLogs, ProgramOrder, ProgramStatus, SessionResponse, StreamFrame, StreamRequest, session_response,
 };
 
-use crate::limits::{LOG_FRAMES_IN_FLIGHT, PROGRAM_FAILURE_MAX_BYTES, PROGRAM_NAME_MAX_BYTES, STREAM_FRAMES_IN_FLIGHT};
+use crate::{
+    auth::{Budget, Slot},
+    limits::{
+        LOG_FRAMES_IN_FLIGHT, NODE_CALLS_MAX, PROGRAM_FAILURE_MAX_BYTES, PROGRAM_NAME_MAX_BYTES,
+        STREAM_FRAMES_IN_FLIGHT,
+    },
+};
 
 /// A chunk of a log, or the reason why the log cannot be read.
 pub(crate) type LogFrame = Result<Bytes, String>;
@@ -51,6 +57,8 @@ struct State {
     log_requests: BTreeMap<String, (String, mpsc::Sender<LogFrame>)>,
     /// Streams that agents have not opened yet, by request id.
     awaited_streams: BTreeMap<String, AwaitedStream>,
+    /// Counts the lasting calls of each node.
+    calls: BTreeMap<String, Arc<Budget>>,
 }
 
 #[derive(Debug)]
@@ -72,6 +80,13 @@ impl std::fmt::Debug for AwaitedStream {
 }
 
 impl NodeSessions {
+    /// Counts a lasting call of a node. Returns `None` if the node has too many.
+    pub(crate) fn admit_call(&self, node: &str) -> Option<Slot> {
+        let mut state = self.lock();
+        let calls = state.calls.entry(node.to_owned());
+        calls.or_insert_with(|| Budget::new(NODE_CALLS_MAX)).slot()
+    }
+
     /// Adds a session. It replaces an older one of the same node. `certificate` has the expiry of the agent's certificate, in
     /// seconds since 1970, and the name of the authority that signed it.
     pub(crate) fn open(&self, node: &str, commands: mpsc::Sender<SessionResponse>, certificate: (i64, String)) -> u64 {
@@ -144,6 +159,8 @@ impl NodeSessions {
         if state.sessions.get(node).is_some_and(|session| session.id == id) {
             state.sessions.remove(node);
         }
+        // Each open call has a reference.
+        state.calls.retain(|_, calls| Arc::strong_count(calls) > 1);
     }
 
     /// Requests a log from a node. `None` if the node is not connected to this server.
@@ -201,5 +218,21 @@ impl NodeSessions {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no code panics while it holds the sessions")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_node_has_its_own_limit_of_calls() {
+        let sessions = NodeSessions::default();
+        let mut open: Vec<Slot> = (0..NODE_CALLS_MAX).map(|_| sessions.admit_call("a").unwrap()).collect();
+        sessions.close("a", 0);
+        assert!(sessions.admit_call("a").is_none());
+        assert!(sessions.admit_call("b").is_some());
+        open.truncate(1);
+        assert!(sessions.admit_call("a").is_some());
     }
 }

@@ -15,7 +15,8 @@ use super::{
     streams::{NodeStream, framed},
 };
 use crate::{
-    limits::{LOG_ANSWER_DEADLINE, STREAM_ANSWER_DEADLINE, STREAM_FRAMES_IN_FLIGHT},
+    auth::{CallerBudgets, Slot},
+    limits::{BODY_RETRY, LOG_ANSWER_DEADLINE, NAMESPACE_STREAMS_MAX, STREAM_ANSWER_DEADLINE, STREAM_FRAMES_IN_FLIGHT},
     peers::ServerPeers,
     status::ApiError,
 };
@@ -46,6 +47,39 @@ pub(crate) struct NodeTunnel {
     pub(crate) sessions: Arc<NodeSessions>,
     /// The other servers.
     pub(crate) peers: Arc<ServerPeers>,
+    /// Logs and streams that clients of this server have open.
+    pub(crate) open: OpenStreams,
+}
+
+/// Counts logs and streams by the namespace of their pod.
+pub(crate) struct OpenStreams(CallerBudgets);
+
+impl Default for OpenStreams {
+    fn default() -> Self {
+        Self(CallerBudgets::new(NAMESPACE_STREAMS_MAX, None))
+    }
+}
+
+impl OpenStreams {
+    /// Counts a new stream. A stream to the node itself has the empty namespace.
+    fn admit(&self, namespace: &str) -> Result<Slot, ApiError> {
+        self.0.of(namespace).slot().ok_or_else(|| {
+            let message = format!(
+                "too many requests: {NAMESPACE_STREAMS_MAX} logs and streams are open in the namespace {namespace:?}; close some"
+            );
+            ApiError::too_many_requests(message, BODY_RETRY)
+        })
+    }
+}
+
+/// Keeps `slot` until the stream is dropped.
+pub(crate) fn holding<T: 'static>(slot: Slot, stream: BoxStream<'static, T>) -> BoxStream<'static, T> {
+    stream
+        .map(move |item| {
+            let _slot = &slot;
+            item
+        })
+        .boxed()
 }
 
 impl NodeTunnel {
@@ -149,21 +183,27 @@ impl NodeAccess for NodeTunnel {
         node: &str,
         fetch: FetchLogs,
     ) -> Result<BoxStream<'static, Result<LogsChunk, ApiError>>, ApiError> {
+        let namespace = fetch.logs.as_ref().map_or("", |logs| logs.namespace.as_str());
+        let slot = self.open.admit(namespace)?;
         if let Some(stream) = self.local_logs(node, fetch.clone()) {
-            return Ok(stream);
+            return Ok(holding(slot, stream));
         }
         match self.remote_logs(node, &fetch).await? {
-            Some(stream) => Ok(stream),
+            Some(stream) => Ok(holding(slot, stream)),
             None => Err(not_connected(node)),
         }
     }
 
     async fn open_stream(&self, request: StreamRequest) -> Result<NodeStream, ApiError> {
-        if let Some(stream) = self.open_local_stream(request.clone()).await? {
-            return Ok(stream);
+        let namespace = request.target.as_ref().map_or("", |target| target.namespace.as_str());
+        let slot = self.open.admit(namespace)?;
+        let mut opened = self.open_local_stream(request.clone()).await?;
+        if opened.is_none() {
+            opened = self.open_remote_stream(&request).await?;
         }
-        let opened = self.open_remote_stream(&request).await?;
-        opened.ok_or_else(|| not_connected(&request.node))
+        let NodeStream { sender, frames } = opened.ok_or_else(|| not_connected(&request.node))?;
+        let frames = holding(slot, frames);
+        Ok(NodeStream { sender, frames })
     }
 }
 
@@ -205,4 +245,26 @@ fn chunks(node: String, mut frames: mpsc::Receiver<LogFrame>) -> BoxStream<'stat
         }
     });
     ReceiverStream::new(receiver).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_counts_for_its_namespace_until_it_is_dropped() {
+        let open = OpenStreams::default();
+        let begin = |_| {
+            holding(
+                open.admit("shop").expect("there is room"),
+                futures::stream::pending::<()>().boxed(),
+            )
+        };
+        let mut streams: Vec<_> = (0..NAMESPACE_STREAMS_MAX).map(begin).collect();
+        assert!(open.admit("shop").is_err());
+        // Some of these namespaces share a counter.
+        assert!((0..100).any(|number| open.admit(&format!("bank{number}")).is_ok()));
+        drop(streams.pop());
+        assert!(open.admit("shop").is_ok());
+    }
 }

@@ -24,11 +24,11 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
-use self::turns::{FairQueue, tenant_of};
+use self::turns::FairQueue;
 pub use self::why::{ConnectionExplainer, ConnectionOutcome, ConnectionPath, PathEndpoint};
 pub(crate) use self::{frames::StreamQuery, why::ConnectionQuery};
 use crate::{
-    auth::Viewer,
+    auth::{Viewer, tenant_of},
     handlers::cluster::ClusterService,
     nodes::ResourceMetrics,
     registry::{RecentChanges, Registry, world_cache::WorldCache},

@@ -24,10 +24,9 @@ use super::{
     PageService,
     frames::{Frame, Frames, StreamQuery, empty_frame},
     snapshot::Outlook,
-    turns::tenant_of,
 };
 use crate::{
-    auth::{PermissionEnd, Viewer},
+    auth::{PermissionEnd, Viewer, tenant_of},
     limits::{
         PAGE_IDLE_PERIOD, PAGE_PAUSE_FACTOR, PAGE_PAUSE_MAX, PAGE_PAUSE_MIN, PAGE_STATUS_PERIOD, PAGE_STREAMS_MAX,
         PAGE_STREAMS_PER_USER_MAX, PAGE_UNREADY_PATIENCE, PAGE_WAIT_MAX,

@@ -9,20 +9,8 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
-use trireme_logic::account_tokens::account_of_user;
 
 use crate::{limits::PAGE_WAIT_MAX, status::ApiError};
-
-/// Returns the name under which a user's views are counted.
-///
-/// The service accounts of a namespace count as one, because its owner can create any number of them. An administrator counts
-/// alone, so that other accounts cannot use up its share.
-pub(super) fn tenant_of(user: &str, is_admin: bool) -> String {
-    match account_of_user(user) {
-        Some((namespace, _)) if !is_admin => format!("system:serviceaccounts:{namespace}"),
-        _ => user.to_owned(),
-    }
-}
 
 /// Lets one computation run at a time.
 ///
@@ -75,15 +63,6 @@ mod tests {
     use futures::future::join_all;
 
     use super::*;
-
-    #[test]
-    fn the_accounts_of_a_namespace_are_one_tenant() {
-        let of_shop = tenant_of("system:serviceaccount:shop:a", false);
-        assert_eq!(tenant_of("system:serviceaccount:shop:b", false), of_shop);
-        assert_ne!(tenant_of("system:serviceaccount:bank:a", false), of_shop);
-        assert_ne!(tenant_of("system:serviceaccount:shop:admin", true), of_shop);
-        assert_ne!(tenant_of("shop", false), of_shop);
-    }
 
     async fn compute(queue: &FairQueue, tenant: &'static str, order: &Mutex<Vec<&'static str>>) {
         let _own = queue.pass_own(tenant).await.expect("the tenant's turn");

@@ -420,6 +420,9 @@ fn is_final(phase: &str) -> bool {
     progress_of(phase) == 2
 }
 
+/// Maximum number of a pod's addresses: one for IPv4 and one for IPv6, as in Kubernetes.
+const ADDRESS_FAMILIES: usize = 2;
+
 /// Pod conditions that the node sets, as in Kubernetes.
 const CONDITIONS_OF_NODE: [&str; 8] = [
     "PodReadyToStartContainers",
@@ -451,9 +454,13 @@ fn merge_status(before: PodStatus, reported: &PodStatus) -> PodStatus {
     if status.start_time.is_none() {
         status.start_time = before.start_time;
     }
+    // Each address goes into endpoints and into the packet filters of all nodes.
+    status.pod_ips.truncate(ADDRESS_FAMILIES);
     status.resource_claim_statuses = before.resource_claim_statuses;
     let mut known: Vec<PodCondition> = std::mem::take(&mut status.conditions);
     known.retain(is_of_node);
+    known.sort_by(|one, two| one.r#type.cmp(&two.r#type));
+    known.dedup_by(|one, two| one.r#type == two.r#type);
     let mut conditions: Vec<PodCondition> = before
         .conditions
         .into_iter()
@@ -466,4 +473,22 @@ fn merge_status(before: PodStatus, reported: &PodStatus) -> PodStatus {
     conditions.sort_by(|one, two| one.r#type.cmp(&two.r#type));
     status.conditions = conditions;
     status
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_cannot_repeat_addresses_and_conditions() {
+        let mut reported = PodStatus::default();
+        reported.pod_ips.resize_with(3, Default::default);
+        let ready = PodCondition {
+            r#type: "Ready".to_owned(),
+            ..PodCondition::default()
+        };
+        reported.conditions.resize(3, ready);
+        let merged = merge_status(PodStatus::default(), &reported);
+        assert_eq!((merged.pod_ips.len(), merged.conditions.len()), (2, 1));
+    }
 }

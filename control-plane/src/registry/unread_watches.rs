@@ -1,56 +1,58 @@
 //! Limits the watches whose client does not read (invariant I9).
 //!
 //! Each of them holds a slice of objects and their encoding. A user with too many cannot start further ones. Running watches go on.
+//! Idle watches hold memory, too, so all open ones have a larger limit.
 
-use std::{
-    hash::{BuildHasher, RandomState},
-    sync::{Arc, Weak},
-};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
-use trireme_logic::account_tokens::account_of_user;
 
-use super::Registry;
+use super::{Registry, Selection};
 use crate::{
-    auth::{Identity, Role},
-    limits::{BODY_RETRY, UNFINISHED_COUNTERS, UNREAD_WATCHES_MAX},
+    auth::{Budget, CallerBudgets, Identity, Role, Slot, tenant_of},
+    limits::{BODY_RETRY, OPEN_WATCHES_BYTES, SELECTOR_BYTES_A_BYTE, UNREAD_WATCHES_MAX, WATCH_BYTES},
     status::ApiError,
 };
 
-/// Counts by its references: each further one is a watch that starts, or whose data is not sent yet.
-type Counter = Arc<()>;
-
-/// Counters of all users.
+/// Counts the watches of each tenant that start, or whose data is not sent yet.
 pub(super) struct UnreadWatches {
-    counters: Vec<Counter>,
-    /// Keeps a user from choosing the counter of another one.
-    hasher: RandomState,
+    unread: CallerBudgets,
+    /// Estimated memory of all open watches.
+    open: CallerBudgets,
+}
+
+/// Counts the memory of an open watch until it is dropped.
+struct WatchMemory {
+    budget: Arc<Budget>,
+    bytes: usize,
+}
+
+impl Drop for WatchMemory {
+    fn drop(&mut self) {
+        self.budget.give_back(self.bytes);
+    }
 }
 
 /// Permission to start one watch.
 pub(crate) struct WatchTicket(Option<CountedWatch>);
 
 struct CountedWatch {
-    counter: Weak<()>,
+    budget: Arc<Budget>,
     /// Counts the watch until its stream is first read from.
-    starting: Option<Arc<Mark>>,
-    /// The mark that the unsent pieces of the watch share.
-    mark: Weak<Mark>,
-}
-
-/// Counts one watch while it lives.
-struct Mark {
-    _counter: Counter,
+    starting: Option<Arc<Slot>>,
+    /// The slot that the unsent pieces of the watch share.
+    slot: Weak<Slot>,
+    _memory: WatchMemory,
 }
 
 /// A piece of a watch. The connection drops it when it is sent.
 struct MarkedPiece {
     bytes: Bytes,
-    _mark: Arc<Mark>,
+    _slot: Arc<Slot>,
 }
 
 impl AsRef<[u8]> for MarkedPiece {
@@ -62,31 +64,31 @@ impl AsRef<[u8]> for MarkedPiece {
 impl Default for UnreadWatches {
     fn default() -> Self {
         Self {
-            counters: std::iter::repeat_with(Counter::default)
-                .take(UNFINISHED_COUNTERS)
-                .collect(),
-            hasher: RandomState::new(),
+            unread: CallerBudgets::new(UNREAD_WATCHES_MAX, None),
+            open: CallerBudgets::new(OPEN_WATCHES_BYTES, None),
         }
     }
 }
 
 impl UnreadWatches {
-    fn ticket(&self, user: &str) -> Result<WatchTicket, ApiError> {
-        // A user with the role `edit` can make any number of accounts in its namespace.
-        let caller = account_of_user(user).map_or(user, |(namespace, _)| namespace);
-        let counter = &self.counters[self.hasher.hash_one(caller) as usize % self.counters.len()];
-        if Arc::strong_count(counter) > UNREAD_WATCHES_MAX {
+    fn ticket(&self, user: &str, selector_bytes: usize) -> Result<WatchTicket, ApiError> {
+        let tenant = tenant_of(user, false);
+        let (budget, open) = (self.unread.of(tenant.as_str()), self.open.of(tenant.as_str()));
+        let Some(slot) = budget.slot().map(Arc::new) else {
             let message =
                 format!("too many requests: {UNREAD_WATCHES_MAX} watches are starting or unread; read or close them");
             return Err(ApiError::too_many_requests(message, BODY_RETRY));
+        };
+        let bytes = WATCH_BYTES + selector_bytes * SELECTOR_BYTES_A_BYTE;
+        if !open.take(bytes) {
+            let message = "too many requests: too many watches are open; close some, or use shorter selectors";
+            return Err(ApiError::too_many_requests(message.to_owned(), BODY_RETRY));
         }
-        let mark = Arc::new(Mark {
-            _counter: Arc::clone(counter),
-        });
         Ok(WatchTicket(Some(CountedWatch {
-            counter: Arc::downgrade(counter),
-            mark: Arc::downgrade(&mark),
-            starting: Some(mark),
+            budget,
+            slot: Arc::downgrade(&slot),
+            starting: Some(slot),
+            _memory: WatchMemory { budget: open, bytes },
         })))
     }
 }
@@ -96,9 +98,10 @@ impl Registry {
     ///
     /// # Errors
     /// `TooManyRequests`.
-    pub(crate) fn watch_ticket(&self, identity: &Identity) -> Result<WatchTicket, ApiError> {
+    pub(crate) fn watch_ticket(&self, identity: &Identity, selection: &Selection) -> Result<WatchTicket, ApiError> {
         if identity.role() == Role::User {
-            self.unread_watches.ticket(identity.user())
+            let selectors = format!("{}{}", selection.labels(), selection.fields());
+            self.unread_watches.ticket(identity.user(), selectors.len())
         } else {
             Ok(WatchTicket(None))
         }
@@ -125,13 +128,12 @@ impl WatchTicket {
 
 impl CountedWatch {
     fn marked(&mut self, bytes: Bytes) -> Bytes {
-        let mark = self.mark.upgrade().unwrap_or_else(|| {
-            Arc::new(Mark {
-                _counter: self.counter.upgrade().unwrap_or_default(),
-            })
-        });
-        self.mark = Arc::downgrade(&mark);
-        Bytes::from_owner(MarkedPiece { bytes, _mark: mark })
+        let slot = self
+            .slot
+            .upgrade()
+            .unwrap_or_else(|| Arc::new(self.budget.forced_slot()));
+        self.slot = Arc::downgrade(&slot);
+        Bytes::from_owner(MarkedPiece { bytes, _slot: slot })
     }
 }
 
@@ -139,20 +141,31 @@ impl CountedWatch {
 mod tests {
     use super::*;
 
+    #[test]
+    fn long_selectors_leave_room_for_fewer_watches() {
+        let watches = UnreadWatches::default();
+        let half = OPEN_WATCHES_BYTES / SELECTOR_BYTES_A_BYTE / 2;
+        let first = watches.ticket("ann", half).expect("there is room");
+        assert!(watches.ticket("ann", half).is_err());
+        assert!(watches.ticket("ann", 0).is_ok());
+        drop(first);
+        assert!(watches.ticket("ann", half).is_ok());
+    }
+
     #[tokio::test]
     async fn a_watch_counts_once_while_its_pieces_are_held() {
         let watches = UnreadWatches::default();
         let (mut open, mut held) = (Vec::new(), Vec::new());
         for number in 0..UNREAD_WATCHES_MAX {
-            let ticket = watches.ticket(&format!("system:serviceaccount:shop:a{number}"));
+            let ticket = watches.ticket(&format!("system:serviceaccount:shop:a{number}"), 0);
             let pieces = stream::repeat(Ok::<_, ()>(Bytes::from_static(b"a"))).boxed();
             let mut pieces = ticket.expect("there is room").count(pieces);
             held.push([pieces.next().await, pieces.next().await]);
             open.push(pieces);
         }
-        assert!(watches.ticket("system:serviceaccount:shop:b").is_err());
+        assert!(watches.ticket("system:serviceaccount:shop:b", 0).is_err());
         held.truncate(UNREAD_WATCHES_MAX - 1);
-        assert!(watches.ticket("system:serviceaccount:shop:b").is_ok());
+        assert!(watches.ticket("system:serviceaccount:shop:b", 0).is_ok());
         assert_eq!(open.len(), UNREAD_WATCHES_MAX);
     }
 }

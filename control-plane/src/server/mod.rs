@@ -443,6 +443,7 @@ impl Server {
         let tunnel = Arc::new(NodeTunnel {
             sessions: sessions.clone(),
             peers: peers.clone(),
+            open: Default::default(),
         });
         let services = EndpointConnector::install(&registry, tunnel.clone());
         let aggregated = AggregatedServers::new(services, authorities.clone(), environment.clone());

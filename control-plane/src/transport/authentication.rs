@@ -23,6 +23,7 @@ use trireme_proto::api::authentication::v1::{ExtraValue, UserInfo};
 use super::{
     body::BodySender,
     browser,
+    connections::CountedConnection,
     page::cookie,
     rest,
     routes::{is_grpc, refuse},
@@ -57,6 +58,9 @@ pub(super) async fn authenticate(
         Ok(Some(identity)) => {
             if let Some(sender) = request.extensions().get::<BodySender>() {
                 sender.identify(&identity);
+            }
+            if let Some(connection) = request.extensions().get::<CountedConnection>() {
+                connection.identify(&identity);
             }
             request.extensions_mut().insert(identity);
         }

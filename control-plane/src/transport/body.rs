@@ -5,13 +5,9 @@
 //! limit, so that it cannot make the server refuse the messages of others.
 
 use std::{
-    hash::{BuildHasher, Hash, RandomState},
     net::IpAddr,
     pin::Pin,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, OnceLock},
     task::{Context, Poll},
     time::Duration,
 };
@@ -21,95 +17,37 @@ use http::{header, request::Parts};
 use hyper::body::{Body, Frame, Incoming};
 use tokio::time::Sleep;
 use tonic::Status;
-use trireme_logic::account_tokens::account_of_user;
 
-use super::rest::ProxiedPath;
+use super::{
+    items::{ItemCounter, Nesting},
+    rest::ProxiedPath,
+};
 use crate::{
-    auth::{Identity, Role},
+    auth::{Budget, CallerBudgets, Identity, Role, tenant_of},
     limits,
 };
 
 /// Size of the prefix of a gRPC message: compression flag and length.
 const PREFIX_BYTES: usize = 5;
 
-/// Limit for the bytes of unfinished messages.
-#[derive(Debug)]
-pub(super) struct Budget {
-    held: AtomicUsize,
-    most: usize,
-    /// The limit of which this one is a part.
-    whole: Option<Arc<Self>>,
-}
-
-impl Budget {
-    pub(super) fn new(most: usize) -> Arc<Self> {
-        Self::part_of(None, most)
-    }
-
-    fn part_of(whole: Option<Arc<Self>>, most: usize) -> Arc<Self> {
-        let held = AtomicUsize::new(0);
-        Arc::new(Self { held, most, whole })
-    }
-
-    fn take(&self, bytes: usize) -> bool {
-        let before = self.held.fetch_add(bytes, Ordering::Relaxed);
-        let fits = before.checked_add(bytes).is_some_and(|held| held <= self.most)
-            && self.whole.as_ref().is_none_or(|whole| whole.take(bytes));
-        if !fits {
-            self.held.fetch_sub(bytes, Ordering::Relaxed);
-        }
-        fits
-    }
-
-    fn give_back(&self, bytes: usize) {
-        self.held.fetch_sub(bytes, Ordering::Relaxed);
-        if let Some(whole) = &self.whole {
-            whole.give_back(bytes);
-        }
-    }
-}
-
-/// A limit of which each caller can use only a part.
-#[derive(Debug)]
-struct DividedBudget {
-    parts: Vec<Arc<Budget>>,
-    /// Keeps a caller from choosing the part of another one.
-    hasher: RandomState,
-}
-
-impl DividedBudget {
-    fn new(most: usize) -> Self {
-        let whole = Budget::new(most);
-        let part = |_| Budget::part_of(Some(Arc::clone(&whole)), most / limits::UNFINISHED_SHARES);
-        Self {
-            parts: (0..limits::UNFINISHED_COUNTERS).map(part).collect(),
-            hasher: RandomState::new(),
-        }
-    }
-
-    fn of(&self, caller: impl Hash) -> Arc<Budget> {
-        let hash = self.hasher.hash_one(caller) as usize;
-        Arc::clone(&self.parts[hash % self.parts.len()])
-    }
-}
-
 /// Limits of one port, by the role of the caller.
 #[derive(Debug)]
 pub(super) struct PortBudgets {
     /// Limit of servers and administrators, and of all clients of other ports than the API port.
     pub(super) trusted: Arc<Budget>,
-    nodes: DividedBudget,
-    users: DividedBudget,
-    strangers: DividedBudget,
+    nodes: CallerBudgets,
+    users: CallerBudgets,
+    strangers: CallerBudgets,
 }
 
 impl PortBudgets {
     pub(super) fn new(most: usize) -> Arc<Self> {
+        let divided = |most: usize| CallerBudgets::new(most / limits::UNFINISHED_SHARES, Some(most));
         Arc::new(Self {
             trusted: Budget::new(most),
-            nodes: DividedBudget::new(most),
-            users: DividedBudget::new(most),
-            strangers: DividedBudget::new(most.min(limits::STRANGERS_UNFINISHED_BYTES)),
+            nodes: divided(most),
+            users: divided(most),
+            strangers: divided(most.min(limits::STRANGERS_UNFINISHED_BYTES)),
         })
     }
 
@@ -118,12 +56,7 @@ impl PortBudgets {
         match identity.role() {
             Role::Admin | Role::Server | Role::System => Some(Arc::clone(&self.trusted)),
             Role::Node => Some(self.nodes.of(identity.name())),
-            Role::User => {
-                // A user with the role `edit` can make any number of accounts in its namespace.
-                let user = identity.user();
-                let caller = account_of_user(user).map_or(user, |(namespace, _)| namespace);
-                Some(self.users.of(caller))
-            }
+            Role::User => Some(self.users.of(tenant_of(identity.user(), false))),
             Role::Anonymous => None,
         }
     }
@@ -217,6 +150,10 @@ impl Place {
 pub(super) struct Paced {
     inner: Incoming,
     place: Place,
+    /// `None` if the items of the messages have no limit.
+    nesting: Option<Nesting>,
+    /// Counter of the started message, if that is large.
+    items: Option<ItemCounter>,
     held: Held,
     patience: Duration,
     /// Time by which the started message must be complete.
@@ -238,6 +175,8 @@ impl Paced {
         Self {
             inner,
             place,
+            nesting: Nesting::of_call(head.uri.path()),
+            items: None,
             held: Held { budgets, bytes: 0 },
             patience,
             deadline: None,
@@ -281,11 +220,19 @@ impl Paced {
                     }
                     *bytes += 1;
                     if *bytes == PREFIX_BYTES {
-                        self.place = Place::Message { missing: *length };
+                        let missing = *length;
+                        self.items = self.nesting.and_then(|nesting| ItemCounter::new(nesting, missing));
+                        self.place = Place::Message { missing };
                     }
                 }
                 Place::Message { missing } => {
                     let here = data.len().min(*missing);
+                    if self.items.as_mut().is_some_and(|items| !items.accepts(&data[..here])) {
+                        return Err(Status::invalid_argument(format!(
+                            "the message has more than {} items; send fewer at a time",
+                            limits::MESSAGE_ITEMS_MAX
+                        )));
+                    }
                     data.advance(here);
                     *missing -= here;
                     self.held.take(here)?;
@@ -357,17 +304,17 @@ mod tests {
     fn users_leave_room_for_each_other_and_for_nodes() {
         let part = 100;
         let port = PortBudgets::new(part * limits::UNFINISHED_SHARES);
-        let (taken, others) = port.users.parts.split_at(limits::UNFINISHED_SHARES);
-        for budget in taken {
-            assert!(budget.take(part));
-            assert!(!budget.take(1));
-        }
-        assert!(!others[0].take(1));
+        let user = port.users.of("ann");
+        assert!(user.take(part));
+        assert!(!user.take(1));
+        // Some of these users share a counter.
+        let others = (0..1_000).filter(|number| port.users.of(number).take(part));
+        assert_eq!(others.count(), limits::UNFINISHED_SHARES - 1);
         for subject in [Subject::Admin, Subject::Node("n1".into())] {
             assert!(budget_of(&port, Some(subject)).expect("a limit").take(part));
         }
-        taken[0].give_back(part);
-        assert!(others[0].take(part));
+        user.give_back(part);
+        assert!(user.take(part));
         assert!(budget_of(&port, None).is_none());
     }
 }

@@ -27,14 +27,15 @@ use trireme_store::{FastPath, flow_control};
 use super::{
     activity::Activity,
     authority::Lenient,
-    body::{BodySender, Budget, Budgets, Paced, PortBudgets},
+    body::{BodySender, Budgets, Paced, PortBudgets},
     coalescing_stream::coalesce,
+    connections::{ConnectionSlots, CountedConnection, origin_of},
     etcd::EtcdDirect,
     handover::Handover,
     held_body::HeldBody,
 };
 use crate::{
-    auth::{Credentials, Peer, Role},
+    auth::{Budget, Credentials, Peer, Role},
     limits,
     peers::{Partition, PartitionedStream},
     pki::TrustedRoots,
@@ -75,6 +76,8 @@ pub enum ListenError {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bounds {
     pub(super) connections: usize,
+    pub(super) address_connections: usize,
+    pub(super) shared_connections: usize,
     pub(super) handshake: Duration,
     pub(super) headers: Duration,
     pub(super) first_request: Duration,
@@ -88,6 +91,8 @@ impl Default for Bounds {
     fn default() -> Self {
         Self {
             connections: limits::CONNECTIONS_MAX,
+            address_connections: limits::ADDRESS_CONNECTIONS,
+            shared_connections: limits::SHARED_CONNECTIONS,
             handshake: limits::TLS_HANDSHAKE_TIMEOUT,
             headers: limits::HEADER_READ_TIMEOUT,
             first_request: limits::FIRST_REQUEST_TIMEOUT,
@@ -236,9 +241,14 @@ impl BoundListener {
             shutdown: shutdown.clone(),
         });
         let room = Arc::new(Semaphore::new(self.bounds.connections));
+        let slots = ConnectionSlots::new(self.bounds.address_connections, self.bounds.shared_connections);
         let connections = TaskTracker::new();
         while let Some((stream, address, permit)) = self.next_connection(&room, &shutdown).await {
-            connections.spawn(serve_connection(shared.clone(), stream, address, permit));
+            let Some(counted) = slots.admit(address.ip()) else {
+                tracing::debug!(%address, "refused connection: its address has too many");
+                continue;
+            };
+            connections.spawn(serve_connection(shared.clone(), stream, address, counted, permit));
         }
         drop(self.tcp);
         connections.close();
@@ -294,13 +304,21 @@ fn http_builder(headers: Duration, streams: u32) -> auto::Builder<TokioExecutor>
     builder
 }
 
-async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, address: SocketAddr, _permit: OwnedSemaphorePermit) {
+async fn serve_connection(
+    shared: Arc<Shared>,
+    stream: TcpStream,
+    address: SocketAddr,
+    counted: CountedConnection,
+    _permit: OwnedSemaphorePermit,
+) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, %address, "cannot set TCP_NODELAY");
     }
     let closing = shared.shutdown.child_token();
     let Some(acceptor) = &shared.acceptor else {
-        return serve_http(&shared, stream, Peer::authenticate(None, address), &closing).await;
+        // A port without TLS is on a loopback address, and never identifies its clients.
+        counted.exempt();
+        return serve_http(&shared, stream, Peer::authenticate(None, address), &counted, &closing).await;
     };
     let handshake = tokio::time::timeout(shared.bounds.handshake, acceptor.accept(stream));
     let stream = tokio::select! {
@@ -328,6 +346,9 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, address: Socke
     {
         return tracing::warn!(%address, identity = ?peer.identity().ok(), "refused connection: the client is not a server");
     }
+    if let Ok(identity) = peer.identity() {
+        counted.identify(identity);
+    }
     // People learn with each request that their certificate has expired. Nodes and servers connect again with their new one. The
     // port of etcd's API has a fast path without checks.
     let credentials = match (shared.allowed, peer.identity()) {
@@ -338,7 +359,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, address: Socke
     let now = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
     let is_server = peer.identity().is_ok_and(|identity| identity.role() == Role::Server);
     let stream = PartitionedStream::new(stream, shared.partition.clone().filter(|_| is_server));
-    let served = pin!(serve_http(&shared, stream, peer, &closing));
+    let served = pin!(serve_http(&shared, stream, peer, &counted, &closing));
     let mut served = pin!(credentials.while_valid(now, served));
     let outcome = tokio::select! {
         biased;
@@ -359,11 +380,14 @@ async fn serve_http(
     shared: &Shared,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     peer: Peer,
+    counted: &CountedConnection,
     closing: &CancellationToken,
 ) {
     match shared.allowed {
-        AllowedClients::EtcdClients => serve_requests(shared, Lenient::new(stream), peer, closing).await,
-        AllowedClients::Anyone | AllowedClients::ServersOnly => serve_requests(shared, stream, peer, closing).await,
+        AllowedClients::EtcdClients => serve_requests(shared, Lenient::new(stream), peer, counted, closing).await,
+        AllowedClients::Anyone | AllowedClients::ServersOnly => {
+            serve_requests(shared, stream, peer, counted, closing).await;
+        }
     }
 }
 
@@ -393,6 +417,7 @@ async fn serve_requests(
     shared: &Shared,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     peer: Peer,
+    counted: &CountedConnection,
     closing: &CancellationToken,
 ) {
     let (router, address) = (shared.router.clone(), peer.address());
@@ -412,7 +437,10 @@ async fn serve_requests(
     let (builder, unidentified) = if own.is_some() {
         (&shared.http, None)
     } else {
-        (&shared.http_without_certificate, Some(Arc::clone(port)))
+        (
+            &shared.http_without_certificate,
+            Some((Arc::clone(port), counted.clone())),
+        )
     };
     let budgets = Budgets([
         Budget::new(bounds.connection_bytes),
@@ -422,8 +450,10 @@ async fn serve_requests(
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let open = requests.begin();
         let (mut head, body) = request.into_parts();
-        if let Some(port) = &unidentified {
-            head.extensions.insert(BodySender::new(Arc::clone(port), address.ip()));
+        if let Some((port, counted)) = &unidentified {
+            let origin = origin_of(address.ip());
+            head.extensions.insert(BodySender::new(Arc::clone(port), origin));
+            head.extensions.insert(counted.clone());
         }
         let body = Paced::new(body, &head, budgets.clone(), bounds.message);
         let request = Request::from_parts(head, body);

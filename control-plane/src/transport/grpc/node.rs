@@ -7,7 +7,10 @@ use std::{pin::Pin, sync::Arc};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use prost::Message;
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    sync::{Semaphore, mpsc},
+    time::Instant,
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use trireme_logic::{
@@ -37,11 +40,11 @@ use trireme_proto::{
 use trireme_store::kv::Kv;
 
 use crate::{
-    auth::{Peer, Permit, caller_of},
+    auth::{Peer, Permit, Slot, caller_of},
     handlers::AccountTokens,
     limits::{
-        ASSIGNMENTS_DEBOUNCE, ASSIGNMENTS_MESSAGE_BYTES, NETWORK_MESSAGE_BYTES, NODE_HEARTBEAT_PERIOD,
-        SESSION_COMMANDS_IN_FLIGHT, STATUS_REPORTS_CONCURRENT,
+        ASSIGNMENTS_DEBOUNCE, ASSIGNMENTS_MESSAGE_BYTES, BODY_RETRY, NETWORK_MESSAGE_BYTES, NODE_CALLS_MAX,
+        NODE_HEARTBEAT_PERIOD, SESSION_COMMANDS_IN_FLIGHT, STATUS_REPORTS_CONCURRENT, STATUS_REPORTS_CONCURRENT_BYTES,
     },
     nodes::{
         assignments::{AssignmentSet, Difference, Messages},
@@ -49,6 +52,7 @@ use crate::{
         leader_contact::LeaderContact,
         network_feed::{self, NetworkFeed},
         sessions::{LogFrame, NodeSessions},
+        tunnel::holding,
         usage::UsageReports,
     },
     peers::ServerList,
@@ -98,6 +102,7 @@ impl NodeAgent for NodeAgentService {
         request: Request<Streaming<SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let permit = node_permit(&request)?;
+        let slot = self.admit_call(&permit)?;
         let certificate = request
             .extensions()
             .get::<Peer>()
@@ -137,7 +142,10 @@ impl NodeAgent for NodeAgentService {
             service.sessions.close(&node, session);
             tracing::info!(node, session, "node disconnected");
         });
-        Ok(Response::new(Box::pin(ReceiverStream::new(outgoing).map(Ok))))
+        Ok(Response::new(holding(
+            slot,
+            ReceiverStream::new(outgoing).map(Ok).boxed(),
+        )))
     }
 
     async fn assignments(
@@ -145,6 +153,7 @@ impl NodeAgent for NodeAgentService {
         request: Request<AssignmentsRequest>,
     ) -> Result<Response<Self::AssignmentsStream>, Status> {
         let permit = node_permit(&request)?;
+        let slot = self.admit_call(&permit)?;
         // The first set must contain all pods that were bound before this call. Otherwise, a restarted agent could run
         // a pod that no longer exists (kubernetes#59848).
         let revision = latest_revision(&*self.kv).await?;
@@ -158,7 +167,7 @@ impl NodeAgent for NodeAgentService {
                 let _ = sender.send(Err(error.into())).await;
             }
         });
-        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+        Ok(Response::new(holding(slot, ReceiverStream::new(receiver).boxed())))
     }
 
     async fn network(
@@ -166,6 +175,7 @@ impl NodeAgent for NodeAgentService {
         request: Request<Streaming<NetworkRequest>>,
     ) -> Result<Response<Self::NetworkStream>, Status> {
         let permit = node_permit(&request)?;
+        let slot = self.admit_call(&permit)?;
         // The first state must hold all policies that were made before this call.
         let revision = latest_revision(&*self.kv).await?;
         self.network.reached(revision).await;
@@ -173,7 +183,10 @@ impl NodeAgent for NodeAgentService {
         let (sender, receiver) = mpsc::channel(1);
         let service = self.clone();
         tokio::spawn(async move { service.stream_network(request.into_inner(), &sender).await });
-        Ok(Response::new(Box::pin(ReceiverStream::new(receiver).map(Ok))))
+        Ok(Response::new(holding(
+            slot,
+            ReceiverStream::new(receiver).map(Ok).boxed(),
+        )))
     }
 
     async fn report_status(
@@ -199,8 +212,9 @@ impl NodeAgent for NodeAgentService {
                 self.registry.finish_expansion(&permit, claim).await?;
             }
         }
+        let room = Semaphore::new(STATUS_REPORTS_CONCURRENT_BYTES);
         let outcomes: Vec<Result<Outcome, ApiError>> = futures::stream::iter(request.into_inner().pods)
-            .map(|report| self.store_report(&permit, report))
+            .map(|report| self.store_report(&permit, report, &room))
             .buffered(STATUS_REPORTS_CONCURRENT)
             .collect()
             .await;
@@ -360,6 +374,15 @@ impl NodeAgentService {
         }
     }
 
+    /// Counts a call whose unread response holds memory.
+    fn admit_call(&self, permit: &Permit) -> Result<Slot, ApiError> {
+        let node = permit.require_node()?;
+        self.sessions.admit_call(node).ok_or_else(|| {
+            let message = format!("too many requests: node {node:?} has {NODE_CALLS_MAX} open calls; close some");
+            ApiError::too_many_requests(message, BODY_RETRY)
+        })
+    }
+
     /// Refuses an agent whose node name belongs to another installation.
     fn require_own_name(&self, permit: &Permit) -> Result<(), ApiError> {
         let name = permit.require_node()?;
@@ -453,7 +476,16 @@ impl NodeAgentService {
         }
     }
 
-    async fn store_report(&self, permit: &Permit, report: PodStatusReport) -> Result<Outcome, ApiError> {
+    /// Stores the status of one pod. `room` limits the bytes of the statuses that are decoded at the same time.
+    async fn store_report(
+        &self,
+        permit: &Permit,
+        report: PodStatusReport,
+        room: &Semaphore,
+    ) -> Result<Outcome, ApiError> {
+        let bytes = report.status.len().min(STATUS_REPORTS_CONCURRENT_BYTES);
+        // The semaphore is never closed.
+        let _room = room.acquire_many(bytes as u32).await;
         let status = decode_status(report.status).map_err(|error| {
             ApiError::bad_request(format!("the status of pod {} does not decode: {error}", report.name))
         })?;

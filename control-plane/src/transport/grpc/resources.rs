@@ -143,7 +143,7 @@ impl ResourcesService {
     }
 
     fn answer(&self, encoding: i32, view: i32) -> Result<ItemFormat, ApiError> {
-        ItemFormat::new(encoding, view, self.registry.environment().now())
+        ItemFormat::new(encoding, view, self.registry.environment())
     }
 
     async fn get_item(&self, permit: &RequestPermit, request: &GetRequest) -> Result<Item, ApiError> {

@@ -15,7 +15,7 @@ use super::{
     query::Query,
     table,
 };
-use crate::{handlers::verbs::Outcome, registry::Stored, status::ApiError};
+use crate::{environment::Environment, handlers::verbs::Outcome, registry::Stored, status::ApiError};
 
 const PARTIAL: &str = "PartialObjectMetadata";
 
@@ -44,8 +44,8 @@ pub(super) enum Shown<'a> {
 pub(super) struct Form {
     pub(super) accepted: Accepted,
     pub(super) include: Include,
-    /// Reference time for ages.
-    pub(super) now: Time,
+    /// Clock for ages. It is read for each row, because a watch lasts long.
+    pub(super) environment: Environment,
 }
 
 impl Include {
@@ -197,7 +197,7 @@ impl Form {
             Include::Metadata => partial(shown, version)?,
             Include::Object => shown.json()?,
         };
-        let cells = serde_json::to_vec(&shown.cells(self.now)?).map_err(no_json)?;
+        let cells = serde_json::to_vec(&shown.cells(self.environment.now())?).map_err(no_json)?;
         Ok([b"{\"cells\":", cells.as_slice(), b",\"object\":", &object, b"}"].concat())
     }
 

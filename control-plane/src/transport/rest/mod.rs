@@ -263,7 +263,7 @@ impl RestService {
         Ok(Form {
             accepted: negotiate(&text(&asked.parts.headers, header::ACCEPT), of)?,
             include: Include::parse(&asked.query)?,
-            now: self.registry.environment().now(),
+            environment: self.environment().clone(),
         })
     }
 

@@ -54,7 +54,7 @@ pub(super) async fn pieces(
     options: &WatchOptions,
     form: Form,
 ) -> Result<Pieces, ApiError> {
-    let ticket = registry.watch_ticket(permit.identity())?;
+    let ticket = registry.watch_ticket(permit.identity(), &selection)?;
     let watch = match begin(registry, permit, selection, options).await {
         Ok(watch) => watch,
         Err(error) if error.reason() == Reason::Expired => {
@@ -234,18 +234,37 @@ fn frame(event: &str, object: Vec<u8>, format: Format) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering;
+
     use trireme_logic::testing::mk_pod;
-    use trireme_proto::api::meta::v1::Time;
 
     use super::*;
-    use crate::{admission::ops_of, registry::shared_for_tests, transport::rest::form::Include};
+    use crate::{
+        admission::ops_of, environment::testing::manual, registry::shared_for_tests, transport::rest::form::Include,
+    };
 
     fn form(format: Format, shape: Shape) -> Form {
         Form {
             accepted: Accepted { format, shape },
             include: Include::Object,
-            now: Time::default(),
+            environment: manual().1,
         }
+    }
+
+    #[test]
+    fn ages_are_those_at_the_event() {
+        let (clock, environment) = manual();
+        let mut pod = mk_pod("shop", "web");
+        pod.metadata.get_or_insert_default().creation_timestamp = Some(environment.now());
+        let told = WatchObject::alone(Stored::made_up(Box::new(pod), ops_of("", "pods"), 7));
+        let table = Form {
+            environment,
+            ..form(Format::Json, Shape::Table { version: "v1" })
+        };
+        clock.0.fetch_add(42, Ordering::SeqCst);
+        let frame = told_frame(&table, "MODIFIED", &told, false).expect("a frame");
+        let event: serde_json::Value = serde_json::from_slice(&frame).expect("an event");
+        assert_eq!(event["object"]["rows"][0]["cells"][4], "42s");
     }
 
     /// A shared frame equals one that is made for a single watch, in every encoding.

@@ -181,6 +181,23 @@ async fn more_connections_than_allowed_wait_for_room() {
     served.expect("no panic").expect("served");
 }
 
+#[tokio::test]
+async fn an_address_with_too_many_unidentified_connections_gets_no_more() {
+    let bounds = Bounds {
+        address_connections: 1,
+        shared_connections: 0,
+        handshake: PATIENCE * 10,
+        ..Bounds::default()
+    };
+    let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
+    let (first, second) = (server.admin(), server.admin());
+    served(&first).await;
+    served(&second).await;
+    let _silent = TcpStream::connect(&server.address).await.expect("connected");
+    closed(TcpStream::connect(&server.address).await.expect("connected")).await;
+    served(&first).await;
+}
+
 /// Sends a call whose message is these bytes, without an end.
 fn unfinished(bytes: impl Into<Bytes>) -> http::Request<tonic::body::Body> {
     let begun = stream::iter([Ok::<_, Status>(Frame::data(bytes.into()))]).chain(stream::pending());
@@ -220,6 +237,16 @@ async fn a_message_that_does_not_go_on_ends_its_call_and_no_other() {
         assert_eq!(status_of(&admin, unfinished(begun)).await, Code::DeadlineExceeded);
         discover(&admin).await.expect("the connection serves on");
     }
+}
+
+#[tokio::test]
+async fn a_message_with_too_many_items_is_refused_before_its_end() {
+    let server = TestServer::start().await;
+    let admin = channel(&server.admin()).await;
+    let mut message = part(1 << 20, 0);
+    message.extend(b"\x0a\x00".repeat(crate::limits::MESSAGE_ITEMS_MAX + 1));
+    assert_eq!(status_of(&admin, unfinished(message)).await, Code::InvalidArgument);
+    discover(&admin).await.expect("the connection serves on");
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ pub(super) async fn read(
     permit: &RequestPermit,
     request: &HistoryRequest,
 ) -> Result<Response<HistoryResponse>, ApiError> {
-    let format = ItemFormat::new(request.encoding, View::Object as i32, registry.environment().now())?;
+    let format = ItemFormat::new(request.encoding, View::Object as i32, registry.environment())?;
     let info = permit.request();
     let page = registry
         .history(permit, info.ops(), info.key(), request.revision)

@@ -4,12 +4,13 @@ use bytes::Bytes;
 use prost::Message;
 use trireme_logic::{kind::KindInfo, object::Object};
 use trireme_proto::{
-    api::{autoscaling::v1::Scale, meta::v1::Time},
+    api::autoscaling::v1::Scale,
     v1::{Column, Encoding, Item, View, WatchEvent, watch_event::Type},
 };
 
 use super::watch_wire::frame;
 use crate::{
+    environment::Environment,
     handlers::verbs::{Outcome, metadata_of},
     registry::{ApiKind, EncodingKey, Stored, WatchObject},
     status::ApiError,
@@ -23,7 +24,8 @@ const META_VERSION: &str = "v1";
 pub(super) struct ItemFormat {
     encoding: Encoding,
     view: View,
-    now: Time,
+    /// Clock for ages. It is read for each row, because a watch lasts long.
+    environment: Environment,
 }
 
 /// Returns an item that only names an object.
@@ -37,11 +39,11 @@ pub(super) fn without_object(stored: &Stored) -> Item {
 }
 
 impl ItemFormat {
-    pub(super) fn new(encoding: i32, view: i32, now: Time) -> Result<Self, ApiError> {
+    pub(super) fn new(encoding: i32, view: i32, environment: &Environment) -> Result<Self, ApiError> {
         Ok(Self {
             encoding: Encoding::try_from(encoding).map_err(|_| super::unknown("encoding", encoding))?,
             view: View::try_from(view).map_err(|_| super::unknown("view", view))?,
-            now,
+            environment: environment.clone(),
         })
     }
 
@@ -93,7 +95,7 @@ impl ItemFormat {
 
     fn with_object(&self, stored: &Stored, object: Bytes) -> Result<Item, ApiError> {
         let cells = if self.is_table() {
-            stored.object()?.cells(self.now)
+            stored.object()?.cells(self.environment.now())
         } else {
             Vec::new()
         };
@@ -193,7 +195,7 @@ mod tests {
     use trireme_logic::testing::mk_pod;
 
     use super::*;
-    use crate::{admission::ops_of, registry::shared_for_tests};
+    use crate::{admission::ops_of, environment::testing::manual, registry::shared_for_tests};
 
     /// In every form, what a watch tells is the item of a list, and shared but for tables.
     #[test]
@@ -203,7 +205,7 @@ mod tests {
         let mut frames = Vec::new();
         for encoding in [Encoding::Protobuf, Encoding::Json] {
             for view in [View::Object, View::Metadata, View::Table, View::ObjectAndTable] {
-                let answer = ItemFormat::new(encoding as i32, view as i32, Time::default()).expect("a form");
+                let answer = ItemFormat::new(encoding as i32, view as i32, &manual().1).expect("a form");
                 for happened in [Type::Added, Type::Modified, Type::Deleted] {
                     let what = format!("{encoding:?} {view:?} {happened:?}");
                     let columns = answer.columns(stored.kind());

@@ -35,7 +35,7 @@ pub(super) async fn watch(
     if request.resource_version < 0 {
         return Err(ApiError::bad_request("the resource version must not be negative"));
     }
-    let answer = ItemFormat::new(request.encoding, request.view, registry.environment().now())?;
+    let answer = ItemFormat::new(request.encoding, request.view, registry.environment())?;
     let wanted = registry::WatchRequest {
         namespace: info.key().namespace.clone(),
         name: info.key().name.clone(),
@@ -43,7 +43,7 @@ pub(super) async fn watch(
         start: request.resource_version,
         bookmarks: request.allow_bookmarks,
     };
-    let ticket = registry.watch_ticket(permit.identity())?;
+    let ticket = registry.watch_ticket(permit.identity(), &wanted.selection)?;
     let _seat = registry.acquire_seat(permit, 0).await?;
     let watch = registry.watch(permit, info.ops(), wanted).await?;
     // Boxed, because the state moves with every event.

@@ -17,7 +17,7 @@ use super::{
     media_type,
 };
 use crate::{
-    limits::{PROXY_PAGE_PIECE_BYTES, PROXY_TAG_MAX_BYTES},
+    limits::{PROXY_COMPRESSED_PIECE_BYTES, PROXY_PAGE_PIECE_BYTES, PROXY_PREFIX_MAX_BYTES, PROXY_TAG_MAX_BYTES},
     transport::headers::text,
 };
 
@@ -29,7 +29,8 @@ pub(super) fn with_links(response: Response, links: Links) -> Response {
     let coding = text(response.headers(), header::CONTENT_ENCODING).to_ascii_lowercase();
     let is_gzip = coding == "gzip";
     let is_readable = is_gzip || matches!(coding.as_str(), "" | "identity");
-    if media_type(response.headers()) != "text/html" || !is_readable || response.body().is_end_stream() {
+    let is_page = media_type(response.headers()) == "text/html" && !response.body().is_end_stream();
+    if !is_page || !is_readable || links.prefix.len() > PROXY_PREFIX_MAX_BYTES {
         return response;
     }
     let (mut parts, body) = response.into_parts();
@@ -37,6 +38,7 @@ pub(super) fn with_links(response: Response, links: Links) -> Response {
     parts.headers.remove(header::CONTENT_ENCODING);
     let page = Page {
         gzip: is_gzip.then(|| GzDecoder::new(Vec::new())),
+        plain: Bytes::new(),
         rewriter: Rewriter::new(links),
     };
     Response::from_parts(parts, Body::from_stream(rewritten(body, page)))
@@ -46,7 +48,7 @@ fn rewritten(body: Body, page: Page) -> impl Stream<Item = Result<Bytes, axum::E
     stream::unfold(Some((body, Bytes::new(), page)), |state| async move {
         let (mut body, mut unread, mut page) = state?;
         loop {
-            while unread.is_empty() {
+            while unread.is_empty() && page.plain.is_empty() {
                 match body.frame().await {
                     Some(Ok(frame)) => unread = frame.into_data().unwrap_or_default(),
                     Some(Err(error)) => return Some((Err(error), None)),
@@ -56,8 +58,7 @@ fn rewritten(body: Body, page: Page) -> impl Stream<Item = Result<Bytes, axum::E
                     }
                 }
             }
-            let piece = unread.split_to(unread.len().min(PROXY_PAGE_PIECE_BYTES));
-            match page.feed(&piece) {
+            match page.next_piece(&mut unread) {
                 Ok(output) if output.is_empty() => {}
                 Ok(output) => return Some((Ok(output.into()), Some((body, unread, page)))),
                 Err(error) => return Some((Err(axum::Error::new(error)), None)),
@@ -69,18 +70,26 @@ fn rewritten(body: Body, page: Page) -> impl Stream<Item = Result<Bytes, axum::E
 /// A page that arrives in pieces.
 struct Page {
     gzip: Option<GzDecoder<Vec<u8>>>,
+    /// Unpacked bytes that are not rewritten yet.
+    plain: Bytes,
     rewriter: Rewriter,
 }
 
 impl Page {
-    fn feed(&mut self, piece: &[u8]) -> std::io::Result<Vec<u8>> {
-        let Some(gzip) = &mut self.gzip else {
-            return Ok(self.rewriter.feed(piece));
-        };
-        gzip.write_all(piece)?;
-        // Bytes that the decoder holds back come with the next piece.
-        gzip.flush()?;
-        Ok(self.rewriter.feed(&std::mem::take(gzip.get_mut())))
+    /// Rewrites a small piece, because unpacking and rewriting both multiply its size.
+    fn next_piece(&mut self, unread: &mut Bytes) -> std::io::Result<Vec<u8>> {
+        if self.plain.is_empty() {
+            self.plain = if let Some(gzip) = &mut self.gzip {
+                gzip.write_all(&unread.split_to(unread.len().min(PROXY_COMPRESSED_PIECE_BYTES)))?;
+                // Bytes that the decoder holds back come with the next piece.
+                gzip.flush()?;
+                Bytes::from(std::mem::take(gzip.get_mut()))
+            } else {
+                std::mem::take(unread)
+            };
+        }
+        let length = self.plain.len().min(PROXY_PAGE_PIECE_BYTES);
+        Ok(self.rewriter.feed(&self.plain.split_to(length)))
     }
 }
 
@@ -226,7 +235,7 @@ impl Rewriter {
             if let Some(element) = TEXT_ELEMENTS.iter().find(|element| **element == name) {
                 place = Place::TextOf(element);
             }
-            if let Some(rewritten) = self.links.in_tag(tag) {
+            if let Some(rewritten) = self.links.in_tag(tag).filter(|tag| tag.len() <= PROXY_TAG_MAX_BYTES) {
                 self.tag = rewritten.into_bytes();
             }
         }
@@ -281,6 +290,23 @@ mod tests {
         let compressed = gzip.finish().expect("compressed");
         assert_eq!(received(response("text/html", "gzip", &compressed)).await, REWRITTEN);
         assert_eq!(received(response("text/html", "", b"<a href=/x")).await, "<a href=/x");
+    }
+
+    #[tokio::test]
+    async fn a_page_with_many_compressed_links_leaves_in_small_pieces() {
+        const LINKS: usize = 20_000;
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::best());
+        gzip.write_all(&b"<a href=/>".repeat(LINKS)).expect("compressed");
+        let compressed = gzip.finish().expect("compressed");
+        let page = response("text/html", "gzip", b"").map(|_| Body::from(compressed));
+        let mut body = with_links(page, links()).into_body();
+        let mut total = 0;
+        while let Some(frame) = body.frame().await {
+            let length = frame.expect("a frame").into_data().expect("data").len();
+            assert!(length <= 2 * PROXY_PAGE_PIECE_BYTES);
+            total += length;
+        }
+        assert_eq!(total, LINKS * "<a href=/P/>".len());
     }
 
     #[test]

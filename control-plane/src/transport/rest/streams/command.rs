@@ -22,7 +22,7 @@ use super::{
     channels::{self, ChannelProtocol, ClientMessage, goodbye},
     outcome,
 };
-use crate::{limits, nodes::NodeStream};
+use crate::{auth::Slot, limits, nodes::NodeStream};
 
 /// Size of a WebSocket's buffers, in bytes.
 const BUFFER_BYTES: usize = 32 << 10;
@@ -62,12 +62,15 @@ struct Size {
 }
 
 /// Accepts a WebSocket on a connection whose request was answered.
-pub(super) async fn websocket<C: AsyncRead + AsyncWrite + Unpin>(connection: C) -> WebSocketStream<C> {
+pub(super) async fn websocket<C: AsyncRead + AsyncWrite + Unpin>(
+    connection: C,
+    message_max_bytes: usize,
+) -> WebSocketStream<C> {
     let config = WebSocketConfig::default()
         .read_buffer_size(BUFFER_BYTES)
         .write_buffer_size(BUFFER_BYTES)
-        .max_message_size(Some(limits::WEBSOCKET_MESSAGE_MAX_BYTES))
-        .max_frame_size(Some(limits::WEBSOCKET_MESSAGE_MAX_BYTES));
+        .max_message_size(Some(message_max_bytes))
+        .max_frame_size(Some(message_max_bytes));
     WebSocketStream::from_raw_socket(connection, Role::Server, Some(config)).await
 }
 
@@ -127,13 +130,19 @@ fn to_client(frame: &Frame, protocol: ChannelProtocol) -> Option<Message> {
     }
 }
 
-/// Serves a WebSocket client until the command has ended or the client has gone.
+/// Serves a WebSocket client until the command has ended or the client has gone. With `large_input`, it can send large messages.
 pub(super) async fn over_websocket(
     connection: impl AsyncRead + AsyncWrite + Unpin + Send,
     protocol: ChannelProtocol,
     node: NodeStream,
+    large_input: Option<Slot>,
 ) {
-    let (mut sink, mut messages) = websocket(connection).await.split();
+    let message_max_bytes = if large_input.is_some() {
+        limits::WEBSOCKET_INPUT_MAX_BYTES
+    } else {
+        limits::WEBSOCKET_MESSAGE_MAX_BYTES
+    };
+    let (mut sink, mut messages) = websocket(connection, message_max_bytes).await.split();
     let NodeStream { sender, mut frames } = node;
     let output = async {
         // Some clients wait for a first message.

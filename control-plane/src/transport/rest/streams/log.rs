@@ -9,7 +9,7 @@ use super::{
     channels::goodbye,
     command::{until_closed, websocket},
 };
-use crate::transport::rest::logs::LogPieces;
+use crate::{limits::WEBSOCKET_MESSAGE_MAX_BYTES, transport::rest::logs::LogPieces};
 
 /// A subprotocol without channels.
 #[derive(Debug, Clone, Copy)]
@@ -43,7 +43,7 @@ pub(super) async fn over_websocket(
     protocol: LogProtocol,
     mut pieces: LogPieces,
 ) {
-    let (mut sink, mut messages) = websocket(connection).await.split();
+    let (mut sink, mut messages) = websocket(connection, WEBSOCKET_MESSAGE_MAX_BYTES).await.split();
     let output = async {
         // As in Kubernetes, an empty message says that the log begins.
         sink.send(protocol.encode(bytes::Bytes::new())).await?;

@@ -12,7 +12,7 @@ mod outcome;
 mod ports;
 mod upgrade;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::{body::Body, response::Response};
 use http::HeaderMap;
@@ -27,14 +27,18 @@ use self::{
 };
 use super::{Asked, RestService, logs::LogPieces, query::Query};
 use crate::{
-    auth::{PermissionEnd, RawRequest, RequestPermit, Subresource, Verb},
+    auth::{CallerBudgets, PermissionEnd, RawRequest, RequestPermit, Subresource, Verb},
     handlers::{PodOnNode, PodPorts, review_connection},
+    limits::WEBSOCKET_LARGE_INPUTS_MAX,
     status::ApiError,
     transport::handover::{Handover, Taken},
 };
 
 /// Protocol of port-forward over SPDY.
 const PORT_FORWARD: &str = "portforward.k8s.io";
+
+/// Counts the commands that can get large WebSocket messages, by the namespace of their pod.
+static LARGE_INPUTS: LazyLock<CallerBudgets> = LazyLock::new(|| CallerBudgets::new(WEBSOCKET_LARGE_INPUTS_MAX, None));
 
 impl RestService {
     /// Opens a stream into a pod, and takes over the connection for it.
@@ -84,8 +88,10 @@ impl RestService {
                 let protocol = ChannelProtocol::of(chosen);
                 let node = pod.open(&*self.nodes, self.environment(), action).await?;
                 let node = node.until(end.clone());
+                let large_inputs = LARGE_INPUTS.of(&asked.permit.request().key().namespace);
+                let large_input = large_inputs.slot().filter(|_| standard_streams(&asked.query).stdin);
                 take_over(asked, offer, chosen, end, move |connection| {
-                    command::over_websocket(connection, protocol, node)
+                    command::over_websocket(connection, protocol, node, large_input)
                 })
             }
             Offer::Spdy { protocols } => {

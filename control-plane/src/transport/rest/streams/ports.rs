@@ -26,6 +26,8 @@ use crate::{handlers::PodPorts, limits, nodes::NodeStream, status::ApiError};
 const TUNNEL_BYTES: usize = 64 << 10;
 /// Maximum number of ports of a WebSocket request. Each has two channels, whose numbers are bytes.
 const PORTS_MAX: usize = 100;
+/// Longest id of a connection, in bytes. Clients send a number. It arrives compressed, and is kept.
+const REQUEST_ID_MAX_BYTES: usize = 64;
 
 /// Message from the client for a port.
 enum Input {
@@ -178,6 +180,7 @@ impl Pairs {
             // Old clients open the stream for errors, and next the one for data.
             "" if is_error => stream.to_string(),
             "" => stream.saturating_sub(2).to_string(),
+            id if id.len() > REQUEST_ID_MAX_BYTES => return Err(ApiError::bad_request("the request id is too long")),
             id => id.to_owned(),
         };
         if self.0.len() >= limits::FORWARDED_CONNECTIONS_MAX {
@@ -277,7 +280,7 @@ async fn serve_streams<R: AsyncRead + Unpin>(
 
 /// Serves a client whose WebSocket messages carry a SPDY connection.
 pub(super) async fn over_tunnel(connection: impl AsyncRead + AsyncWrite + Unpin + Send, ports: Arc<PodPorts>) {
-    let (mut sink, mut messages) = websocket(connection).await.split();
+    let (mut sink, mut messages) = websocket(connection, limits::WEBSOCKET_MESSAGE_MAX_BYTES).await.split();
     let (near, far) = tokio::io::duplex(TUNNEL_BYTES);
     let (mut from_session, mut to_session) = tokio::io::split(far);
     let output = async {
@@ -313,7 +316,7 @@ pub(super) async fn over_websocket(
     ports: Arc<PodPorts>,
     wanted: Vec<u16>,
 ) {
-    let (mut sink, mut messages) = websocket(connection).await.split();
+    let (mut sink, mut messages) = websocket(connection, limits::WEBSOCKET_MESSAGE_MAX_BYTES).await.split();
     let (outputs, mut queue) = mpsc::channel(limits::STREAM_FRAMES_IN_FLIGHT);
     let (mut connections, mut inputs) = (JoinSet::new(), Vec::new());
     for (port, data) in wanted.into_iter().zip((0..).step_by(2)) {
@@ -382,6 +385,13 @@ mod tests {
             is_last: false,
         };
         (frame, stream)
+    }
+
+    #[test]
+    fn a_long_request_id_is_not_kept() {
+        let id = "1".repeat(REQUEST_ID_MAX_BYTES + 1);
+        let (frame, stream) = open(1, &[("streamtype", "data"), ("port", "80"), ("requestid", id.as_str())]);
+        assert!(Pairs::default().add(&frame, stream).is_err());
     }
 
     #[test]

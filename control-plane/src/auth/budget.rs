@@ -1,0 +1,139 @@
+//! Counts what callers hold on this server, so that one caller cannot use up a limit for all (invariant I9).
+
+use std::{
+    hash::{BuildHasher, Hash, RandomState},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use trireme_logic::account_tokens::account_of_user;
+
+use crate::limits::CALLER_COUNTERS;
+
+/// Returns the name under which a user is counted.
+///
+/// The service accounts of a namespace count as one, because its owner can create any number of them. An administrator counts
+/// alone, so that other accounts cannot use up its share.
+pub(crate) fn tenant_of(user: &str, is_admin: bool) -> String {
+    match account_of_user(user) {
+        Some((namespace, _)) if !is_admin => format!("system:serviceaccounts:{namespace}"),
+        _ => user.to_owned(),
+    }
+}
+
+/// A counter with a limit, for example of bytes or of connections.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    held: AtomicUsize,
+    most: usize,
+    /// The limit of which this one is a part.
+    whole: Option<Arc<Self>>,
+}
+
+/// One unit of a [`Budget`]. Dropping it returns the unit.
+#[derive(Debug)]
+pub(crate) struct Slot(Arc<Budget>);
+
+impl Budget {
+    pub(crate) fn new(most: usize) -> Arc<Self> {
+        Self::part_of(None, most)
+    }
+
+    fn part_of(whole: Option<Arc<Self>>, most: usize) -> Arc<Self> {
+        let held = AtomicUsize::new(0);
+        Arc::new(Self { held, most, whole })
+    }
+
+    /// Counts `units`, or returns false if they do not fit.
+    pub(crate) fn take(&self, units: usize) -> bool {
+        let before = self.held.fetch_add(units, Ordering::Relaxed);
+        let fits = before.checked_add(units).is_some_and(|held| held <= self.most)
+            && self.whole.as_ref().is_none_or(|whole| whole.take(units));
+        if !fits {
+            self.held.fetch_sub(units, Ordering::Relaxed);
+        }
+        fits
+    }
+
+    pub(crate) fn give_back(&self, units: usize) {
+        self.held.fetch_sub(units, Ordering::Relaxed);
+        if let Some(whole) = &self.whole {
+            whole.give_back(units);
+        }
+    }
+
+    /// Counts one unit if it fits.
+    pub(crate) fn slot(self: &Arc<Self>) -> Option<Slot> {
+        self.take(1).then(|| Slot(Arc::clone(self)))
+    }
+
+    /// Counts one unit even if it does not fit.
+    pub(crate) fn forced_slot(self: &Arc<Self>) -> Slot {
+        for budget in std::iter::successors(Some(self), |budget| budget.whole.as_ref()) {
+            budget.held.fetch_add(1, Ordering::Relaxed);
+        }
+        Slot(Arc::clone(self))
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.0.give_back(1);
+    }
+}
+
+/// Gives each caller a [`Budget`]. Its size is fixed, so some callers share one by chance.
+#[derive(Debug)]
+pub(crate) struct CallerBudgets {
+    parts: Vec<Arc<Budget>>,
+    /// Keeps a caller from choosing the part of another one.
+    hasher: RandomState,
+}
+
+impl CallerBudgets {
+    /// Lets each caller hold `each` units, and all together `together`.
+    pub(crate) fn new(each: usize, together: Option<usize>) -> Self {
+        let whole = together.map(Budget::new);
+        let part = |_| Budget::part_of(whole.clone(), each);
+        Self {
+            parts: (0..CALLER_COUNTERS).map(part).collect(),
+            hasher: RandomState::new(),
+        }
+    }
+
+    pub(crate) fn of(&self, caller: impl Hash) -> Arc<Budget> {
+        let hash = self.hasher.hash_one(caller) as usize;
+        Arc::clone(&self.parts[hash % self.parts.len()])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_accounts_of_a_namespace_are_one_tenant() {
+        let of_shop = tenant_of("system:serviceaccount:shop:a", false);
+        assert_eq!(tenant_of("system:serviceaccount:shop:b", false), of_shop);
+        assert_ne!(tenant_of("system:serviceaccount:bank:a", false), of_shop);
+        assert_ne!(tenant_of("system:serviceaccount:shop:admin", true), of_shop);
+        assert_ne!(tenant_of("shop", false), of_shop);
+    }
+
+    #[test]
+    fn a_caller_has_its_own_limit_within_the_whole() {
+        let budgets = CallerBudgets::new(2, Some(3));
+        let (first, second) = (&budgets.parts[0], &budgets.parts[1]);
+        assert!(first.take(2));
+        assert!(first.slot().is_none());
+        let last = second.slot().expect("there is room");
+        assert!(second.slot().is_none());
+        let forced = first.forced_slot();
+        drop(last);
+        assert!(second.slot().is_none());
+        drop(forced);
+        assert!(second.slot().is_some());
+    }
+}
