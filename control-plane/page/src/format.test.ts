@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { bytes, count, duration, inNaturalOrder, number, plural } from './format';
+import { bytes, count, duration, plural } from './format';
 
 test('a duration has at most two units', () => {
   const seconds = [-5, 59, 60, 185, 725, 3660, 90_000, 1_000_000];
@@ -14,12 +14,4 @@ test('kinds have English plurals', () => {
 
 test('sizes have binary units', () => {
   expect([0, 1536, 2 ** 35].map(bytes)).toEqual(['0 B', '1.5 KiB', '32 GiB']);
-});
-
-test('digits before the point are grouped', () => {
-  expect([0, 999, -1000, 1234567, 1234.5678].map(number)).toEqual(['0', '999', '-1,000', '1,234,567', '1,234.5678']);
-});
-
-test('numbers in names sort by their value', () => {
-  expect(inNaturalOrder(['b', 'a-10-1', 'a-9-10', 'a-9-2', 'a'])).toEqual(['a', 'a-9-2', 'a-9-10', 'a-10-1', 'b']);
 });

@@ -11,19 +11,10 @@ export function duration(ms: number): string {
   return pair(Math.floor(s / 86400), 'd', Math.floor(s / 3600) % 24, 'h');
 }
 
-/** Groups the digits before the point. `Intl` would delay the first picture while it loads its data. */
+const GROUPED = new Intl.NumberFormat('en');
+
 export function number(value: number): string {
-  return String(value).replace(/(?<!\..*)\B(?=(\d{3})+\b)/g, ',');
-}
-
-/** Digits of the largest number that {@link inNaturalOrder} sorts by its value. */
-const SORTED_DIGITS_MAX = 10;
-
-/** Sorts names so that `node-2` precedes `node-10`. */
-export function inNaturalOrder(names: Iterable<string>): string[] {
-  const key = (name: string) => name.replace(/\d+/g, (digits) => digits.padStart(SORTED_DIGITS_MAX, '0'));
-  const keyed = Array.from(names, (name) => [key(name), name]);
-  return keyed.sort((a, b) => (a[0] < b[0] ? -1 : +(a[0] > b[0]))).map((pair) => pair[1]);
+  return GROUPED.format(value);
 }
 
 /** `1 pod`, `5,000 pods`. */

@@ -30,9 +30,9 @@ export function matches({ metadata, cells }: ApiObject, words: string[]): boolea
   return words.every((word) => text.includes(word));
 }
 
+const { compare } = new Intl.Collator('en', { numeric: true });
+
 export function sorted(rows: ApiObject[], order?: Order): ApiObject[] {
-  // The first collator loads its data, so the script does not make one when it starts.
-  const { compare } = new Intl.Collator('en', { numeric: true });
   const byKey = ({ metadata: a }: ApiObject, { metadata: b }: ApiObject) =>
     compare(a.namespace ?? '', b.namespace ?? '') || compare(a.name, b.name);
   if (!order) return rows.toSorted(byKey);

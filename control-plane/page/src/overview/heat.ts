@@ -1,7 +1,6 @@
 // The nodes of the stream, and their heat map as a few SVG paths. The number of elements does not grow with the nodes.
 
 import type { NodeChanges, NodeRow } from '../api/protocol';
-import { inNaturalOrder } from '../format';
 
 export type Resource = 'cpu' | 'memory';
 export type Measure = 'allocated' | 'used';
@@ -10,6 +9,8 @@ export type Measure = 'allocated' | 'used';
 export const LEVELS = 5;
 export const CELL_MAX_PX = 84;
 export const CELL_MIN_PX = 3;
+
+const { compare } = new Intl.Collator('en', { numeric: true });
 
 /** All nodes, sorted by name. */
 export class Nodes {
@@ -24,7 +25,7 @@ export class Nodes {
   }
 
   rows(): NodeRow[] {
-    this.#names ??= inNaturalOrder(this.#rows.keys());
+    this.#names ??= [...this.#rows.keys()].sort(compare);
     return this.#names.map((name) => this.#rows.get(name)!);
   }
 }

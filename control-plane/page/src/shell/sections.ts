@@ -33,7 +33,7 @@ export function sections(kinds: Kind[]): Section[] {
   }));
   // Events and metrics repeat the names of core kinds in other groups.
   const listed = new Set(usual.flatMap((section) => section.kinds.map(({ resource }) => resource)));
-  const byName = (some: Kind[]) => some.toSorted((a, b) => (a.id < b.id ? -1 : 1));
+  const byName = (some: Kind[]) => some.toSorted((a, b) => a.kind.localeCompare(b.kind));
   return [
     ...usual,
     { title: 'Custom kinds', open: false, kinds: byName(kinds.filter((kind) => !isBuiltIn(kind))) },
