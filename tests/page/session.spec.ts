@@ -65,8 +65,12 @@ test('a token signs in on the API port, and no script can read it', async ({ pag
   const stored = await page.evaluate(() => JSON.stringify([document.cookie, localStorage, sessionStorage]));
   expect(stored + JSON.stringify(cookies)).not.toContain(token.split('.')[2]);
 
+  const otherTab = await page.context().newPage();
+  await otherTab.goto(API_PAGE);
+  await expect(otherTab.getByRole('button', { name: 'Sign out' })).toBeVisible();
   await page.reload();
   await page.getByRole('button', { name: 'Sign out' }).click();
   await expect(page.getByLabel('Token')).toBeVisible();
+  await expect(otherTab.getByLabel('Token')).toBeVisible();
   expect(await page.context().cookies()).toEqual([]);
 });

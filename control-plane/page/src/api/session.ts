@@ -135,3 +135,10 @@ export async function signOut(): Promise<Session> {
     localStorage.removeItem(KEY_ITEM);
   }
 }
+
+/** Calls `signedOut` when another tab signs out. Returns a function that ends this. */
+export function onSignOut(signedOut: () => void): () => void {
+  const changed = ({ key, newValue }: StorageEvent) => key === KEY_ITEM && newValue === null && signedOut();
+  addEventListener('storage', changed);
+  return () => removeEventListener('storage', changed);
+}

@@ -6,7 +6,7 @@
   import { PODS } from '../api/objects';
   import type { Session } from '../api/protocol';
   import { poll } from '../api/resume';
-  import { isLocal, signOut } from '../api/session';
+  import { isLocal, onSignOut, signOut } from '../api/session';
   import { firstFrame } from '../api/stream';
   import { router } from '../router.svelte';
   import { listHref, OVERVIEW_HREF } from '../routes';
@@ -37,17 +37,20 @@
 
   $effect(() => poll(readNamespaces, NAMESPACES_REFRESH_MS, () => {}));
   $effect(() => poll(discovery.load, DISCOVERY_REFRESH_MS, () => {}));
+  // Open streams would go on with the rights of the last user.
+  $effect(() => onSignOut(forget));
 
   function choose(namespace: string) {
     router.namespace = namespace;
     if (router.route.view === 'object') router.go(listHref(router.route.kind));
   }
 
-  async function leave() {
-    await signOut().catch(() => {});
+  function forget() {
     router.namespace = '';
     location.reload();
   }
+
+  const leave = () => signOut().then(forget, forget);
 </script>
 
 <div class="shell">

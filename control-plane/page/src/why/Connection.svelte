@@ -19,6 +19,9 @@
     stopped: { title: 'Stopped', tone: 'bad' },
     unknown: { title: 'Result', tone: 'idle' },
   } as const;
+  /** Replaces the outcome if the caller may not list all of `DECISIVE`, which can turn it into its opposite. */
+  const UNCERTAIN = { title: 'As far as you may see', tone: 'idle' } as const;
+  const DECISIVE = ['networkpolicies', 'pods', 'services'];
 
   let { target }: { target: Target } = $props();
   const asked = $derived(router.query.get('to') ?? '');
@@ -41,9 +44,9 @@
     );
   }
 
-  const steps = ({ steps, outcome, result }: Connection): Step[] => [
+  const steps = ({ steps, outcome, result, unseen }: Connection): Step[] => [
     ...steps.map(({ name, text }) => ({ title: name, text, tone: 'good' }) as const),
-    { ...OUTCOMES[outcome], text: result },
+    { ...(DECISIVE.some((resource) => unseen.includes(resource)) ? UNCERTAIN : OUTCOMES[outcome]), text: result },
   ];
 </script>
 

@@ -26,7 +26,7 @@
     <span class="muted">The scheduler's filters, in their order</span>
   </header>
   <table aria-label="From all nodes to none">
-    <thead><tr><th class="centre">Nodes left</th><th class="number">Excluded</th><th>Because they</th></tr></thead>
+    <thead><tr><th class="centre">Nodes left</th><th class="number">Excluded</th><th>Reason</th></tr></thead>
     <tbody>
       <tr>
         {@render band(100, funnel.nodes && 100, funnel.nodes)}<td></td><td class="muted">All nodes of the cluster</td>
