@@ -10,10 +10,10 @@ use sha2::{Digest, Sha256};
 use trireme_proto::api::{
     core::v1::{Namespace, Pod},
     meta::v1::LabelSelector,
-    networking::v1::{NetworkPolicy, NetworkPolicyPeer},
+    networking::v1::{NetworkPolicy, NetworkPolicyEgressRule, NetworkPolicyPeer},
 };
 
-use crate::{facts::selectors, kind::metadata_of, object::ObjectKey, world::World};
+use crate::{facts::selectors, kind::metadata_of, object::ObjectKey, validation::int_or_string, world::World};
 
 /// All peer sets in use, by number.
 #[derive(Debug, Default, PartialEq)]
@@ -80,6 +80,12 @@ impl PeerSelector {
     }
 }
 
+/// True if a rule has a port's name for destinations that no selector describes.
+fn names_port_of_any_pod(rule: &NetworkPolicyEgressRule) -> bool {
+    let is_unselected = rule.to.is_empty() || rule.to.iter().any(|peer| peer.ip_block.is_some());
+    is_unselected && rule.ports.iter().any(|item| int_or_string(item.port.as_ref()).is_err())
+}
+
 impl PeerSets {
     /// The sets that the policies of the world use.
     #[must_use]
@@ -93,6 +99,14 @@ impl PeerSets {
                 if let Some(selector) = PeerSelector::of(peer, &metadata_of(policy).namespace) {
                     sets.insert(selector.number(), selector);
                 }
+            }
+            if spec.egress.iter().any(names_port_of_any_pod) {
+                // No rule refers to this set, but agents learn the ports of a pod only if it is in one.
+                let all = PeerSelector {
+                    namespaces: Namespaces::Matching(LabelSelector::default()),
+                    pods: LabelSelector::default(),
+                };
+                sets.insert(all.number(), all);
             }
         }
         Self(sets)

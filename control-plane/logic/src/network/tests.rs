@@ -243,6 +243,25 @@ fn pods_are_sent_only_as_peers() {
 }
 
 #[test]
+fn a_named_port_without_a_selector_needs_the_ports_of_all_pods() {
+    let (mut cluster, mut agent) = (Cluster::default(), Agent::default());
+    cluster.put::<Namespace>(&json!({"metadata": {"name": "shop"}}));
+    cluster.put::<Pod>(&pod("db", "db", "10.128.0.3"));
+    let block = json!([{"ipBlock": {"cidr": "10.0.0.0/8"}}]);
+    for (rule, is_sent) in [
+        (json!({"ports": [{"port": "http"}]}), true),
+        (json!({"ports": [{"port": 8080}, {"protocol": "UDP"}]}), false),
+        (json!({"ports": [{"port": "http"}], "to": block}), true),
+        (json!({"ports": [{"port": "http"}], "to": [{"podSelector": {}}]}), false),
+    ] {
+        let policy = json!({"metadata": {"namespace": "other", "name": "out"}, "spec": {"egress": [rule]}});
+        cluster.put::<NetworkPolicy>(&policy);
+        agent.follow(&cluster);
+        assert_eq!(agent.pod("pod/shop/db").is_some(), is_sent, "{policy}");
+    }
+}
+
+#[test]
 fn an_agent_that_is_far_behind_gets_everything() {
     let (mut cluster, mut agent) = (Cluster::default(), Agent::default());
     cluster.put::<Node>(&json!({"metadata": {"name": "stays"}}));

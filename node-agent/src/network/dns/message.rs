@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use domain::base::iana::{Class, Opcode, Rcode, Rtype};
+use domain::base::iana::{Class, Opcode, OptRcode, Rcode, Rtype};
 use domain::base::message_builder::{AnswerBuilder, MessageBuilder, PushError};
 use domain::base::name::{Name, ToLabelIter as _};
 use domain::base::wire::Composer;
@@ -72,6 +72,18 @@ impl Query {
         let (labels, rtype) = (labels.collect(), question.qtype());
         if question.qclass() != Class::IN {
             return Err(Malformed::Answer(error(&message, Rcode::REFUSED)));
+        }
+        if message.opt().is_some_and(|opt| opt.version() != 0) {
+            let mut response = MessageBuilder::new_vec()
+                .start_error(&message, Rcode::NOERROR)
+                .additional();
+            let written = response.opt(|opt| {
+                opt.set_udp_payload_size(limits::DNS_UDP_BYTES_MAX);
+                opt.set_rcode(OptRcode::BADVERS);
+                Ok(())
+            });
+            written.map_err(|_| Malformed::Ignore)?;
+            return Err(Malformed::Answer(response.finish()));
         }
         let edns = message.opt().map(|opt| opt.udp_payload_size());
         Ok(Self {

@@ -303,6 +303,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_unknown_version_of_edns_is_refused() {
+        let mut query = query("web.shop.svc.cluster.local", Rtype::A, Some(1232));
+        // The flags and the length of the options follow the version.
+        let at = query.len() - 5;
+        query[at] = 1;
+        let response = ask(&network(1), query, true).await;
+        assert_eq!(response.opt_rcode(), domain::base::iana::OptRcode::BADVERS);
+        let counts = response.header_counts();
+        assert_eq!((counts.qdcount(), counts.ancount()), (1, 0));
+    }
+
+    #[tokio::test]
     async fn odd_messages_do_no_harm() {
         let (network, upstream) = (network(1), upstream::Upstream::default());
         let good = query("web.shop.svc.cluster.local", Rtype::A, None);
