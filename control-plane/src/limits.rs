@@ -612,9 +612,9 @@ pub const STREAM_ANSWER_DEADLINE: Duration = Duration::from_secs(15);
 /// Time limit for a client to open the SPDY streams of a command, as in Kubernetes.
 pub const SPDY_STREAMS_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Time for which the rest of a client's data is read after the end of a stream. Closing earlier could destroy what the
-/// client has not read yet.
-pub const STREAM_CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+/// Time for which the rest of a client's data is read after the end of a stream. The kernel can still hold megabytes for a slow
+/// client, and discards them if that client's next ping meets a closed socket.
+pub const STREAM_CLOSE_PATIENCE: Duration = Duration::from_secs(300);
 
 /// Largest WebSocket message of a client, in bytes. A message is held as a whole.
 pub const WEBSOCKET_MESSAGE_MAX_BYTES: usize = 1 << 20;

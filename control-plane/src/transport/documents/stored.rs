@@ -1,6 +1,9 @@
 //! A compressed document with its `ETag`.
 
-use std::io::{Read, Write};
+use std::{
+    io::{Read, Write},
+    sync::{Arc, Mutex, PoisonError, Weak},
+};
 
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -13,6 +16,17 @@ pub(super) struct Stored {
     gzip: Bytes,
     plain_bytes: usize,
     hash: String,
+    /// The uncompressed document, while responses hold it. They share it, so that unread ones cannot fill the memory.
+    unpacked: Mutex<Weak<Vec<u8>>>,
+}
+
+/// An uncompressed document in a response.
+struct Unpacked(Arc<Vec<u8>>);
+
+impl AsRef<[u8]> for Unpacked {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 impl Stored {
@@ -29,6 +43,7 @@ impl Stored {
             gzip: gzip.into(),
             plain_bytes: plain.len(),
             hash: hex::encode_upper(Sha256::digest(plain)),
+            unpacked: Mutex::default(),
         }
     }
 
@@ -38,12 +53,18 @@ impl Stored {
     }
 
     /// Returns the uncompressed document.
-    pub(super) fn plain(&self) -> Vec<u8> {
+    fn plain(&self) -> Bytes {
+        let mut unpacked = self.unpacked.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(plain) = unpacked.upgrade() {
+            return Bytes::from_owner(Unpacked(plain));
+        }
         let mut plain = Vec::with_capacity(self.plain_bytes);
         GzDecoder::new(&*self.gzip)
             .read_to_end(&mut plain)
             .expect("what was compressed here can be decompressed");
-        plain
+        let plain = Arc::new(plain);
+        *unpacked = Arc::downgrade(&plain);
+        Bytes::from_owner(Unpacked(plain))
     }
 
     /// Answers a request: `304` if the client has the document, compressed if the client accepts gzip.
@@ -112,6 +133,15 @@ mod tests {
 
     async fn body(response: Response) -> Bytes {
         response.into_body().collect().await.expect("a body").to_bytes()
+    }
+
+    #[test]
+    fn responses_share_the_uncompressed_document_until_the_last_ends() {
+        let stored = Stored::new(b"text");
+        let (first, second) = (stored.plain(), stored.plain());
+        assert_eq!(first.as_ptr(), second.as_ptr());
+        drop((first, second));
+        assert!(stored.unpacked.lock().expect("not poisoned").upgrade().is_none());
     }
 
     #[tokio::test]
