@@ -27,6 +27,16 @@ data:
     sentinel down-after-milliseconds main 5000
     sentinel failover-timeout main 10000
     END
+  # A primary that returns while its sentinels promote a replica acknowledges writes, and then drops them. So it hands over first.
+  hand-over.sh: |
+    is_primary() { redis-cli -p 26379 sentinel get-master-addr-by-name main | grep -q "^$HOSTNAME\."; }
+    is_primary || exit 0
+    redis-cli client pause 20000 write
+    for _ in $(seq 15); do
+      redis-cli -p 26379 sentinel failover main
+      sleep 1
+      is_primary || exec sleep 2
+    done
 ---
 apiVersion: v1
 kind: Service
@@ -71,8 +81,9 @@ spec:
           image: trireme.local/apps:1
           command: [redis-server, /data/sentinel.conf, --sentinel]
           readinessProbe: {tcpSocket: {port: 26379}, periodSeconds: 5}
+          lifecycle: {preStop: {exec: {command: [sh, /config/hand-over.sh]}}}
           resources: {requests: {cpu: 10m}, limits: {memory: 64Mi}}
-          volumeMounts: [{name: data, mountPath: /data}]
+          volumeMounts: [{name: data, mountPath: /data}, {name: config, mountPath: /config}]
       volumes: [{name: config, configMap: {name: redis}}]
   volumeClaimTemplates:
     - metadata: {name: data}
