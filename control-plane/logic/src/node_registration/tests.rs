@@ -263,6 +263,6 @@ fn a_node_has_a_limited_number_of_addresses() {
         }),
         ..Node::default()
     };
-    let stored = super::status(&NodeStatus::default(), &reported);
+    let stored = status(&NodeStatus::default(), &reported);
     assert_eq!(stored.addresses.len(), ADDRESSES_PER_NODE);
 }
