@@ -205,10 +205,12 @@ impl RbacIndex {
         self.find(user, "", is_allowed)
     }
 
-    /// Returns all rules that apply to the user in a namespace, or in the whole cluster if it is empty.
+    /// Returns all rules that apply to the user in a namespace, or in the whole cluster if it is empty. Each role counts once.
     pub fn rules_of<'a>(&'a self, user: &'a UserInfo, namespace: &'a str) -> impl Iterator<Item = &'a PolicyRule> {
+        let mut seen = BTreeSet::new();
         self.bindings_of(user)
             .flat_map(move |bindings| bindings.in_namespace(namespace))
+            .filter(move |binding| seen.insert(binding.role))
             .flat_map(|binding| self.roles[binding.role].rules.iter().flatten())
     }
 
@@ -243,8 +245,11 @@ impl RbacIndex {
             .map(|entry| (SubjectKind::User, entry))
             .into_iter()
             .chain(groups.map(|entry| (SubjectKind::Group, entry)));
+        // Many small bindings can refer to one large role.
+        let mut seen = BTreeSet::new();
         for (kind, (name, bindings)) in subjects {
-            let mut bindings = bindings.in_namespace(namespace);
+            let bindings = bindings.in_namespace(namespace);
+            let mut bindings = bindings.filter(|binding| seen.insert(binding.role));
             if let Some(binding) = bindings.find(|binding| is_allowed(&self.roles[binding.role])) {
                 return Some(self.grant(kind, name, binding));
             }
@@ -542,6 +547,32 @@ mod tests {
         assert!(!may(&cluster, "list"));
         cluster.remove::<ClusterRole>("", "r");
         assert!(cluster.index.users.is_empty() && cluster.index.roles.is_empty() && cluster.index.role_ids.is_empty());
+    }
+
+    #[test]
+    fn a_role_counts_once_however_often_it_is_bound() {
+        let mut cluster = Cluster::default();
+        cluster.role("shop", "reader", "get", "pods");
+        cluster.role("shop", "writer", "create", "pods");
+        for name in ["a", "b", "c"] {
+            cluster.bind("shop", name, ("Role", "reader"), ("User", "ann"));
+        }
+        cluster.bind("shop", "d", ("Role", "reader"), ("Group", "staff"));
+        cluster.bind("shop", "e", ("Role", "writer"), ("Group", "staff"));
+        let ann = UserInfo {
+            username: "ann".into(),
+            groups: vec!["staff".into()],
+            ..UserInfo::default()
+        };
+        assert_eq!(cluster.index.rules_of(&ann, "shop").count(), 2);
+        let examined = std::cell::Cell::new(0);
+        let refuse = |_: &RoleEntry| {
+            examined.set(examined.get() + 1);
+            false
+        };
+        assert!(cluster.index.find(&ann, "shop", refuse).is_none());
+        assert_eq!(examined.get(), 2);
+        assert!(cluster.may("ann", &["staff"], "create", "pods", "shop"));
     }
 
     #[test]
