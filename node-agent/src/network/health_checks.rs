@@ -184,7 +184,7 @@ mod tests {
             cases::state([service])
         };
         let local = LocalNodes {
-            names: ["here".to_owned()].into(),
+            own_name: "here".to_owned(),
             ..LocalNodes::default()
         };
         let all = Changes {

@@ -73,7 +73,7 @@ pub(crate) fn start(
     ));
     let barrier = if has_pod_network {
         let (filter, barrier) = PodFilter::new(config.instance(), network.clone(), pods.clone(), events.clone());
-        tasks.spawn(filter.run());
+        tasks.spawn(filter.guard_sources(config.tunnel_port().is_some()).run());
         tasks.spawn(dns::run(network.clone(), dns_addresses(config)));
         let node = config.node_name.clone();
         tasks.spawn(announcer::run(node, network.clone(), announced_addresses(config)));

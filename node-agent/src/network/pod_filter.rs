@@ -106,6 +106,8 @@ pub(super) struct PodFilter {
     pods: SharedLocalPods,
     enforced: watch::Sender<Enforced>,
     events: EventRecorder,
+    /// See [`PodPlan::guard_sources`].
+    guards_sources: bool,
 }
 
 /// The plan with its writer. Both move to a blocking thread for each transaction.
@@ -133,8 +135,15 @@ impl PodFilter {
             pods,
             enforced,
             events,
+            guards_sources: false,
         };
         (filter, PolicyBarrier(Some(Arc::new(shared))))
+    }
+
+    /// Sets if packets with forged source addresses are dropped.
+    pub(super) fn guard_sources(mut self, guards_sources: bool) -> Self {
+        self.guards_sources = guards_sources;
+        self
     }
 
     pub(super) async fn run(self) {
@@ -166,10 +175,11 @@ impl PodFilter {
         let kernel = Kernel::open()?;
         self.pods.completed().await;
         let mut monitor = Monitor::open([kernel.port()], [table_name(&self.instance)])?;
-        let mut writer = Writer {
-            plan: PodPlan::new(&self.instance),
-            kernel,
-        };
+        let mut plan = PodPlan::new(&self.instance);
+        if self.guards_sources {
+            plan = plan.guard_sources();
+        }
+        let mut writer = Writer { plan, kernel };
         let mut subscription = self.network.subscribe();
         let mut pods = self.pods.subscribe();
         let mut is_first = true;

@@ -426,7 +426,11 @@ impl Expressions<'_, '_> {
                 self.meta(META_INTERFACE);
                 self.compare(NOT_EQUAL, &LOOPBACK.to_ne_bytes());
             }
-            Match::ForgedByPod => self.forged_by_pod(),
+            Match::FromPod => {
+                self.meta(META_INTERFACE_GROUP);
+                self.compare(EQUAL, &crate::network::POD_INTERFACE_GROUP.to_ne_bytes());
+            }
+            Match::NoWayBack => self.no_way_back(),
             Match::Marked(bits) => {
                 self.meta(META_MARK);
                 self.mask(*bits, 0);
@@ -449,13 +453,11 @@ impl Expressions<'_, '_> {
         self.compare(EQUAL, &[0]);
     }
 
-    /// Requires a pod's interface, and that the way back to the source is another one.
-    fn forged_by_pod(&mut self) {
+    /// Requires that the way back to the source is another interface than the packet's.
+    fn no_way_back(&mut self) {
         const INTERFACE: u32 = 1;
         const OF_SOURCE: u32 = 1;
         const BY_ARRIVING_INTERFACE: u32 = 1 << 3;
-        self.meta(META_INTERFACE_GROUP);
-        self.compare(EQUAL, &crate::network::POD_INTERFACE_GROUP.to_ne_bytes());
         self.add("fib", |fib| {
             fib.number(1, REGISTER);
             fib.number(2, INTERFACE);

@@ -46,7 +46,8 @@ fn write_pods(lab: &Lab) {
             "node-6"
         } else {
             "node-4"
-        });
+        })
+        .guard_sources();
         pods.update(&cases::state([]), &all_changes(), &world.pods);
         write_plan(lab, pods.tables_mut());
     }
@@ -326,23 +327,25 @@ fn check_random_policies(seeds: Range<u64>, world_of: fn(World) -> World, addres
 
 /// Policies know pods by their addresses.
 #[test]
-fn a_pod_sends_from_its_own_address_only() {
+fn forged_source_addresses_are_dropped() {
     let Some(lab) = Lab::new() else { return };
     write_pods(&lab);
     let families: [fn(IpAddr) -> IpAddr; 2] = [|address| address, cases::twin];
     for address_of in families {
         let to = SocketAddr::new(address_of(address(B)), 9);
         let receiver = lab.end(B).run(move || UdpSocket::bind(to).unwrap());
-        let forged = address_of(address(C));
-        lab.end(A).command(&format!("ip address add {forged} dev eth0 nodad"));
-        let own = address_of(address(A));
-        lab.end(A).run(move || {
-            for source in [forged, own] {
-                UdpSocket::bind((source, 0)).unwrap().send_to(b"?", to).unwrap();
-            }
-        });
         receiver.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-        assert_eq!(receiver.recv_from(&mut [0]).unwrap().1.ip(), own);
+        for (sender, victim) in [(A, C), (OUTSIDE, A)] {
+            let (own, forged) = (address_of(address(sender)), address_of(address(victim)));
+            let end = lab.end(sender);
+            end.command(&format!("ip address add {forged} dev eth0 nodad"));
+            end.run(move || {
+                for source in [forged, own] {
+                    UdpSocket::bind((source, 0)).unwrap().send_to(b"?", to).unwrap();
+                }
+            });
+            assert_eq!(receiver.recv_from(&mut [0]).unwrap().1.ip(), own);
+        }
     }
 }
 

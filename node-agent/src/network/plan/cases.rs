@@ -495,6 +495,24 @@ fn a_node_that_does_not_answer_for_others_is_not_asked() {
 }
 
 #[test]
+fn another_node_gains_little_by_reporting_this_machines_address() {
+    let mut nodes = state([]).nodes;
+    let machine = BTreeSet::from([address(NODE)]);
+    let alone = LocalNodes::find(&nodes, "here", &machine);
+    nodes.get_mut("there").unwrap().addresses.push(NODE.into());
+    assert_eq!(LocalNodes::find(&nodes, "here", &machine), alone);
+
+    let other = nodes.get_mut("there").unwrap();
+    other.addresses = vec![NODE.into()];
+    other.host_ports = vec![NODE_PORT.into()];
+    let shared = LocalNodes::find(&nodes, "here", &machine);
+    let count = |at: &str| shared.count_ready(&service([endpoint(at)]));
+    assert_eq!([count(C), count(NODE)], [1, 1], "agents can share a machine");
+    assert_eq!(count(OUTSIDE), 0);
+    assert!(shared.host_ports.is_empty());
+}
+
+#[test]
 fn a_range_of_services_does_not_cut_off_another_node() {
     let mut state = state([]);
     state.settings.service_cidrs.push("10.77.0.2/31".into());

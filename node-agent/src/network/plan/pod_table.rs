@@ -87,6 +87,28 @@ impl PodPlan {
         }
     }
 
+    /// Drops packets that a pod sends from another address than its own, and those that others send from a pod's address. This
+    /// needs Trireme's plugin: with another one, a pod's packets can arrive at an interface that does not lead back to it.
+    pub(crate) fn guard_sources(mut self) -> Self {
+        let base = Base {
+            kind: BaseKind::Filter,
+            hook: Hook::Prerouting,
+            priority: PRIORITY_SOURCES,
+        };
+        let has_address_of_pod = Match::In {
+            key: vec![Field::Source, Field::Source],
+            set: "same-pod".to_owned(),
+            is_negated: false,
+        };
+        let rules = [Match::FromPod, has_address_of_pod].map(|sender| {
+            Rule::new([sender, Match::NoWayBack], Action::Drop).comment("policies know pods by their addresses")
+        });
+        for family in &mut self.families {
+            family.table.set_chain("sources", Some(base), rules.to_vec());
+        }
+        self
+    }
+
     /// The wanted tables. There is none for IPv6 if no pod uses it: the kernel may lack it.
     pub(crate) fn tables(&self) -> impl Iterator<Item = &Table> {
         let used = self.families.iter().filter(|family| family.is_used());
@@ -200,13 +222,6 @@ impl FamilyPlan {
         table.add_set("host-ports", &FRONT, &endpoint, SetKind::Exact);
         let of_any_address = [Field::Protocol, Field::Port];
         table.add_set("host-ports-any", &of_any_address, &endpoint, SetKind::Exact);
-        let base = Base {
-            kind: BaseKind::Filter,
-            hook: Hook::Prerouting,
-            priority: PRIORITY_SOURCES,
-        };
-        let forged = Rule::new([Match::ForgedByPod], Action::Drop).comment("policies know pods by their addresses");
-        table.set_chain("sources", Some(base), vec![forged]);
         Self {
             table,
             udp_host_ports: HostPorts::new(),

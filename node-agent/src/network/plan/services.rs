@@ -65,6 +65,8 @@ pub struct Target {
 /// The nodes that run on this machine, as services see them. There are several if a whole cluster runs on one machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LocalNodes {
+    /// Name of the agent's own node.
+    pub(crate) own_name: String,
     /// The nodes' names.
     pub(crate) names: BTreeSet<String>,
     /// The nodes' zones.
@@ -78,13 +80,20 @@ pub(crate) struct LocalNodes {
 }
 
 impl LocalNodes {
-    /// Finds the nodes that are this machine: the agent's own one, and those with an address of the machine.
+    /// Finds the nodes that are this machine: the agent's own one, and those that have only addresses of the machine. A node can
+    /// report any address, so only the agent's own one tells which ports are taken.
     pub(crate) fn find(nodes: &BTreeMap<String, NetworkNode>, own_name: &str, machine: &BTreeSet<IpAddr>) -> Self {
-        let mut found = Self::default();
-        found.names.insert(own_name.to_owned());
+        let mut found = Self {
+            own_name: own_name.to_owned(),
+            names: [own_name.to_owned()].into(),
+            ..Self::default()
+        };
         for node in nodes.values() {
             let addresses: Vec<IpAddr> = node.addresses.iter().filter_map(|text| text.parse().ok()).collect();
-            if node.name != own_name && !addresses.iter().any(|address| machine.contains(address)) {
+            if node.name == own_name {
+                let ports = node.host_ports.iter();
+                found.host_ports = ports.filter_map(|port| u16::try_from(*port).ok()).collect();
+            } else if addresses.is_empty() || !addresses.iter().all(|address| machine.contains(address)) {
                 continue;
             }
             found.names.insert(node.name.clone());
@@ -96,17 +105,24 @@ impl LocalNodes {
                 .filter_map(|is_family| addresses.iter().copied().find(is_family));
             found.addresses.extend(primary);
             found.pod_cidrs.extend(range::parse_all(&node.pod_cidrs));
-            let ports = node.host_ports.iter();
-            found
-                .host_ports
-                .extend(ports.filter_map(|port| u16::try_from(*port).ok()));
         }
         found
     }
 
+    /// True for an endpoint on this machine. One of another node counts only if its address does not lead to another machine.
+    fn has(&self, endpoint: &NetworkEndpoint) -> bool {
+        let is_here = |address: IpAddr| {
+            address.is_loopback()
+                || self.addresses.contains(&address)
+                || self.pod_cidrs.iter().any(|range| range.contains(address))
+        };
+        endpoint.node == self.own_name
+            || (self.names.contains(&endpoint.node) && endpoint.address.parse::<IpAddr>().is_ok_and(is_here))
+    }
+
     /// Number of ready endpoints on this machine, which load balancers ask for.
     pub(crate) fn count_ready(&self, service: &NetworkService) -> usize {
-        let ready = |endpoint: &&NetworkEndpoint| endpoint.ready && self.names.contains(&endpoint.node);
+        let ready = |endpoint: &&NetworkEndpoint| endpoint.ready && self.has(endpoint);
         // An endpoint of both address families is listed twice.
         let names = service.endpoints.iter().filter(ready).map(|endpoint| {
             if endpoint.pod.is_empty() {
@@ -287,7 +303,7 @@ impl Choice {
                 ready
             }
         };
-        let is_local = |endpoint: &NetworkEndpoint| local.names.contains(&endpoint.node);
+        let is_local = |endpoint: &NetworkEndpoint| local.has(endpoint);
         let is_hinted = hints(&usable, local);
         Self {
             cluster: with_fallback(pick(&|endpoint| endpoint.ready && is_hinted(endpoint)), &|_| true),

@@ -266,8 +266,10 @@ pub(crate) enum Match {
     Undelivered(IpAddr),
     /// The packet did not arrive from this machine itself.
     NotFromLoopback,
-    /// The packet comes from a pod's interface, with a source address to which that interface does not lead.
-    ForgedByPod,
+    /// The packet arrived at a pod's interface.
+    FromPod,
+    /// The interface at which the packet arrived does not lead to its source address.
+    NoWayBack,
     /// All of these bits of the packet's mark are set.
     Marked(u32),
     /// The packet's mark is not 0.

@@ -4,7 +4,7 @@
 //! tunnel interface, and for each node a route, a neighbour and a forwarding entry. The tunnel's hardware address is derived
 //! from the node's address, so nodes need not tell each other.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::netlink::{Path, PathKind, Route};
@@ -138,6 +138,24 @@ impl PeerPlan {
     }
 }
 
+/// Removes the forwarding entries of nodes whose tunnels have the same hardware address; returns the nodes' addresses. A node can
+/// search for an IPv6 address that yields the hardware address of another node, and would get that node's packets.
+pub(super) fn remove_ambiguous(entries: &mut BTreeSet<Entry>) -> Vec<IpAddr> {
+    let mut remotes: BTreeMap<[u8; 6], Vec<IpAddr>> = BTreeMap::new();
+    for entry in &*entries {
+        if let Entry::Forwarding {
+            hardware_address,
+            remote,
+        } = entry
+        {
+            remotes.entry(*hardware_address).or_default().push(*remote);
+        }
+    }
+    let ambiguous: Vec<IpAddr> = remotes.into_values().filter(|same| same.len() > 1).flatten().collect();
+    entries.retain(|entry| !matches!(entry, Entry::Forwarding { remote, .. } if ambiguous.contains(remote)));
+    ambiguous
+}
+
 /// Bytes that the tunnel adds to a packet between nodes with addresses of this family.
 pub(super) fn overhead(own: IpAddr) -> u32 {
     if own.is_ipv4() {
@@ -228,6 +246,18 @@ mod tests {
         );
         let other = plan(&near, &["fd00:2::/64"], "fd01::1", false);
         assert_eq!(other.unreachable().len(), 1, "the tunnel's ends need one family");
+    }
+
+    #[test]
+    fn no_node_gets_the_frames_for_a_hardware_address_that_two_have() {
+        let remotes: [IpAddr; 3] = ["fd01::1", "fd01::2", "fd01::3"].map(|text| text.parse().unwrap());
+        let entry = |byte: u8, remote: IpAddr| Entry::Forwarding {
+            hardware_address: [byte; 6],
+            remote,
+        };
+        let mut entries = BTreeSet::from([entry(1, remotes[0]), entry(1, remotes[1]), entry(2, remotes[2])]);
+        assert_eq!(remove_ambiguous(&mut entries), [remotes[0], remotes[1]]);
+        assert_eq!(entries, BTreeSet::from([entry(2, remotes[2])]));
     }
 
     #[test]

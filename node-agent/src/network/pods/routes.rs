@@ -12,7 +12,7 @@ use trireme_proto::v1::{NetworkNode, NetworkSettings};
 
 use super::attachment::{enable_forwarding, is_of_pod};
 use super::netlink::{Existing, Interface, Kernel, Path, PathKind, Route, Tunnel, is};
-use super::peers::{Entry, Peer, PeerPlan, tunnel_hardware_address};
+use super::peers::{Entry, Peer, PeerPlan, remove_ambiguous, tunnel_hardware_address};
 use super::service_routes::Links;
 use crate::network::BRIDGE_PREFIX;
 use crate::network::range::{self, AddressRange};
@@ -359,6 +359,12 @@ impl Routes {
             .filter(|plan| self.tunnel.is_some() || !plan.needs_tunnel())
         {
             plan.extend(&mut wanted, self.tunnel.unwrap_or_default(), self.metric);
+        }
+        for address in remove_ambiguous(&mut wanted) {
+            problems.insert(format!(
+                "the pods of the node at {address} cannot be reached: its tunnel has the hardware address of another node's; \
+                 give one of them another address"
+            ));
         }
         let tunnel = self.tunnel.unwrap_or_default();
         let missing: Vec<Entry> = wanted.difference(&self.present).copied().collect();
