@@ -97,6 +97,16 @@ def belongings(node):
     return {kind: collections.Counter(filter(None, (NUMBERED.sub("", item) for item in items))) for kind, items in kinds.items()}
 
 
+def expire_leases(node):
+    """Does now what containerd does after a day. A lease keeps the snapshot of a container whose creation was cut short."""
+    for socket in Path(f"/proc/{node.init}/root/run/trireme").glob("*/containerd.sock"):
+        leases = ["ctr", "--address", f"/run/trireme/{socket.parent.name}/{socket.name}", "--namespace", "k8s.io", "leases"]
+        for line in node.run(*leases, "list").splitlines():
+            if "containerd.io/gc.expire=" in line:
+                print(f"{node.name} has the lease {line}", flush=True)
+                node.run(*leases, "delete", "--sync", line.split()[0])
+
+
 def leftovers(node, before):
     grown = ((kind, sorted(items - before[kind])) for kind, items in belongings(node).items())
     return [f"leak of {kind} on {node.name}: {len(items)}, such as {items[:3]}" for kind, items in grown if items]

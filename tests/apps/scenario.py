@@ -266,6 +266,8 @@ class Scenario:
         requests, writes = (sum(client[key] for client in counters) for key in ("succeeded", "writes"))
         say(f"{requests} requests succeeded, {writes} writes were acknowledged, {self.witness.seen} containers ran")
         self.remove_applications()
+        for node in self.cluster.nodes:
+            checks.expire_leases(node)
 
         def leaks():
             left = [leak for node in self.cluster.nodes for leak in checks.leftovers(node, self.before[node])]
