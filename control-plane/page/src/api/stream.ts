@@ -1,12 +1,22 @@
 // Reads the server's stream of frames, which feeds the overview, the maps and the search.
 
 import { ApiError, lines, send } from './http';
+import { objectId } from './objects';
 import { STREAM_PATH, type Frame, type StreamQuery } from './protocol';
 import { connection } from './connection.svelte';
 import { oncePerFrame, resume, type Stop } from './resume';
 
 /** The server sends a frame at least every 10 s. A longer silence means that it is gone. */
 export const SILENCE_MAX_MS = 25_000;
+
+/** A view and its prefetch must ask for the same address, or the server computes the view twice. */
+export const queries = {
+  overview: (namespace: string): StreamQuery => ({ overview: 'true', namespace: namespace || undefined }),
+  relations: (root: Parameters<typeof objectId>[0], open: string[] = []): StreamQuery => ({
+    map: objectId(root),
+    open,
+  }),
+};
 
 export function streamPath(query: StreamQuery): string {
   const pairs = Object.entries(query).flatMap(([name, value]) => [value ?? []].flat().map((each) => [name, each]));

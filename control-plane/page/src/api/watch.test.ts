@@ -93,6 +93,13 @@ test('a compacted revision leads to a new list', async () => {
   expect([connection.lost, paint(), asked.at(-1)]).toEqual([false, ['c'], '/pods?resourceVersion=20']);
 });
 
+test('a watch that ends with the rights of its caller lists again at once', async () => {
+  answers = [list('5', [item('a', '1')]), [{ type: 'ERROR', object: { code: 403 } }], list('6', []), { open: [] }];
+  const paint = start();
+  await pass(RETRY_MAX_MS);
+  expect([paint(), asked.at(-1)]).toEqual([[''], '/pods?resourceVersion=6']);
+});
+
 test('a long collection is searched page by page and read again, but not watched', async () => {
   const pages = () => [list('5', [item('a', '1')], 'x'), list('5', [item('b', '2'), item('c', '3')], 'y')];
   answers = [...pages(), ...pages()];

@@ -117,13 +117,20 @@ export function watch(
 
   const stop = resume(
     async (signal, connected) => {
+      let began = false;
+      const begin = () => {
+        began = true;
+        connected();
+      };
       try {
         if (!revision) await list(signal);
-        if (revision) return await follow(signal, connected);
+        if (revision) return await follow(signal, begin);
       } catch (error) {
         const code = error instanceof ApiError && error.code;
-        const mayOnlyList = revision && (code === 403 || code === 405);
-        if (code !== 410 && !mayOnlyList) throw error;
+        // A new list tells at once what the caller may still see.
+        const lostRights = began && (code === 401 || code === 403);
+        const mayOnlyList = !began && revision && (code === 403 || code === 405);
+        if (code !== 410 && !lostRights && !mayOnlyList) throw error;
         revision = '';
         if (!mayOnlyList) return;
       }

@@ -1,7 +1,7 @@
 <!-- @component The first screen: alarms, figures, pods in trouble, nodes, servers and recent changes. -->
 <script lang="ts">
   import type { NodeRow } from '../api/protocol';
-  import { stream, type Streamed } from '../api/stream';
+  import { queries, stream, type Streamed } from '../api/stream';
   import { listHref } from '../routes';
   import { clock } from '../ui/clock.svelte';
   import Mark from '../ui/Mark.svelte';
@@ -21,7 +21,7 @@
 
   $effect(() =>
     stream(
-      { overview: 'true', namespace: namespace || undefined },
+      queries.overview(namespace),
       (now) => (parts = now),
       (frame) => frame.nodes && nodes.apply(frame.nodes),
     ),

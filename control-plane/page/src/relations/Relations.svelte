@@ -1,8 +1,7 @@
 <!-- @component The tab with the live map of an object's relations, and the same relations as a table. -->
 <script lang="ts">
-  import { objectId } from '../api/objects';
   import type { MapItem } from '../api/protocol';
-  import { stream, type Streamed } from '../api/stream';
+  import { queries, stream, type Streamed } from '../api/stream';
   import type { TabProps } from '../object/tabs';
   import { refHref } from '../routes';
   import Mark from '../ui/Mark.svelte';
@@ -22,7 +21,7 @@
   const items = $derived(new Map(map?.items.map((item) => [item.id, item])));
   const edges = $derived(map?.edges.filter(({ from, to }) => items.has(from) && items.has(to)) ?? []);
 
-  $effect(() => stream({ map: objectId(target), open }, (now) => (parts = now)));
+  $effect(() => stream(queries.relations(target, open), (now) => (parts = now)));
 
   function toggle(group: string) {
     open = open.includes(group) ? open.filter((id) => id !== group) : [...open, group].slice(-OPEN_GROUPS_MAX);

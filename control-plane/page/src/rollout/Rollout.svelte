@@ -26,7 +26,7 @@
 
   let { target, object }: TabProps = $props();
   let holders = $state.raw<Watched<ApiObject>>({});
-  let followed = $state.raw<Life[]>([]);
+  let followed = $state.raw<Watched<Life>>({});
   let counted = $state.raw<Sample[]>([]);
 
   const labelSelector = $derived(selectorText(object.spec.selector));
@@ -47,7 +47,7 @@
 
   $effect(() => {
     const selector = labelSelector;
-    followed = [];
+    followed = {};
     if (!large) return untrack(() => followLives(target, selector, (now) => (followed = now)));
   });
 
@@ -60,7 +60,7 @@
   });
 
   const lives = $derived(
-    followed.map((life) => {
+    (followed.items ?? []).map((life) => {
       const revision = revisionOf(history, life.hash);
       return { ...life, revision: revision?.number, isNew: revision === history[0] };
     }),
@@ -100,7 +100,11 @@
         {#key history[1].number}{@render back(history[1], 'Go back')}{/key}
       </span>{/if}
   </header>
-  <Timeline namespace={target.namespace} lives={rows(lives, range)} samples={series} span={range} {wanted} />
+  {#if followed.error}
+    <p class="empty">{followed.error.message}</p>
+  {:else}
+    <Timeline namespace={target.namespace} lives={rows(lives, range)} samples={series} span={range} {wanted} />
+  {/if}
   {#if large}<p class="more">
       Above {PODS_FOLLOWED_MAX} pods, the timeline has their numbers since this tab was opened.
     </p>{/if}

@@ -3,7 +3,7 @@
 import { send } from '../api/http';
 import { collectionPath, PODS, type ApiObject, type Target } from '../api/objects';
 import { oncePerFrame, type Stop } from '../api/resume';
-import { watch, watchEvents } from '../api/watch';
+import { watch, watchEvents, type Watched } from '../api/watch';
 import { eventTimeMs, readEvents } from '../object/events';
 import { clock } from '../ui/clock.svelte';
 import { bury, observe, type Life } from './timeline';
@@ -15,7 +15,7 @@ export const REPLAY_MS = 15 * 60_000;
 const REPLAY_SECONDS_MAX = 3;
 const GONE_KEPT_MAX = 1000;
 
-export function followLives(target: Target, labelSelector: string, changed: (lives: Life[]) => void): Stop {
+export function followLives(target: Target, labelSelector: string, changed: (now: Watched<Life>) => void): Stop {
   const path = collectionPath(PODS, target.namespace);
   const lives = new Map<string, Life>();
   const abort = new AbortController();
@@ -24,7 +24,7 @@ export function followLives(target: Target, labelSelector: string, changed: (liv
   const publish = oncePerFrame(() => {
     const gone = [...lives.values()].filter((life) => life.gone);
     for (const { uid } of gone.slice(0, -GONE_KEPT_MAX)) lives.delete(uid);
-    if (!signal.aborted) changed([...lives.values()]);
+    if (!signal.aborted) changed({ items: [...lives.values()] });
   });
 
   const deleted = (pod: ApiObject, known = lives.get(pod.metadata.uid)) =>
@@ -37,6 +37,13 @@ export function followLives(target: Target, labelSelector: string, changed: (liv
     for (const life of lives.values())
       if (!life.gone && !uids.has(life.uid)) lives.set(life.uid, bury(life, clock.nowMs));
     publish();
+  }
+
+  function listed({ items, error }: Watched<ApiObject>) {
+    if (items) return present(items);
+    // Pods that the caller may no longer see have not ended.
+    abort.abort();
+    changed({ error });
   }
 
   /** Watches from before the rollout. The workload's recent events tell the revision of the store at that time. */
@@ -55,7 +62,7 @@ export function followLives(target: Target, labelSelector: string, changed: (liv
     }
   }
 
-  const stop = watch(path, { labelSelector, limit: 4 * PODS_FOLLOWED_MAX }, ({ items }) => present(items ?? []), {
+  const stop = watch(path, { labelSelector, limit: 4 * PODS_FOLLOWED_MAX }, listed, {
     deleted,
   });
   // Without the history, the timeline has the present pods.
