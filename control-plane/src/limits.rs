@@ -88,6 +88,10 @@ pub const WATCH_TIMEOUT_MIN_SECONDS: u64 = 1_800;
 /// together.
 pub const WATCH_TIMEOUT_MAX_SECONDS: u64 = 3_600;
 
+/// Maximum number of terms in the selectors of a watch: requirements, and further values of their sets. Each term costs an
+/// allocation when the watch starts, and each requirement a comparison for every change.
+pub const WATCH_SELECTOR_TERMS_MAX: usize = 500;
+
 /// Concurrent deletions in one delete-collection request.
 pub const COLLECTION_DELETES_CONCURRENT: usize = 16;
 
@@ -220,6 +224,9 @@ pub const USER_NAME_MAX_BYTES: usize = 256;
 
 /// Longest token of a service account, in bytes.
 pub const ACCOUNT_TOKEN_MAX_BYTES: usize = 16 << 10;
+
+/// Maximum size of the rules in the answer to a `SelfSubjectRulesReview`, in bytes of protobuf.
+pub const REVIEWED_RULES_MAX_BYTES: usize = 1 << 20;
 
 /// Maximum number of verified tokens whose signature is not checked again.
 pub const VERIFIED_TOKENS_MAX: usize = 1_000;
@@ -409,7 +416,7 @@ pub const DEFAULT_ROLES_RETRY: Duration = Duration::from_millis(200);
 pub const CONNECTIONS_MAX: usize = 20_000;
 
 /// Number of connections that each address can have, whatever others do.
-pub const ADDRESS_CONNECTIONS: usize = 128;
+pub const ADDRESS_CONNECTIONS: usize = 16;
 
 /// Number of connections of a node that do not count for its address. Each log and each stream into a pod needs one.
 pub const NODE_CONNECTIONS: usize = 2_048;
@@ -417,7 +424,9 @@ pub const NODE_CONNECTIONS: usize = 2_048;
 /// Number of further connections that all addresses share; users have as many of their own. It lets 5,000 nodes behind one address
 /// connect at the same time.
 pub const SHARED_CONNECTIONS: usize = 6_144;
-const _: () = assert!(2 * SHARED_CONNECTIONS + NODE_CONNECTIONS < CONNECTIONS_MAX);
+// Strangers and users cannot fill the port, however many addresses they have.
+const _: () =
+    assert!(CALLER_COUNTERS * ADDRESS_CONNECTIONS + 2 * SHARED_CONNECTIONS + NODE_CONNECTIONS < CONNECTIONS_MAX);
 
 /// Time limit for a TLS handshake.
 pub const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -438,8 +447,20 @@ pub const CONNECTION_UNFINISHED_BYTES: usize = 128 << 20;
 /// administrators.
 pub const PORT_UNFINISHED_BYTES: usize = 512 << 20;
 
-/// Maximum size of such messages of all callers without credentials, in bytes.
+/// Number of unsent responses that each connection can have, whatever others do.
+pub const CONNECTION_UNSENT_RESPONSES: usize = 2;
+
+/// Size that each further one counts among the unfinished messages of its caller, in bytes. Larger responses also have a reservation.
+pub const UNSENT_RESPONSE_BYTES: usize = 16 << 10;
+
+/// Number of unfinished requests without credentials that each address can have, whatever others do.
+pub const ADDRESS_UNFINISHED_REQUESTS: usize = 1;
+
+/// Maximum size of the further messages of all callers without credentials, in bytes.
 pub const STRANGERS_UNFINISHED_BYTES: usize = 64 << 20;
+
+/// Maximum number of requests of one address that wait for the check of their token, for example by a webhook.
+pub const ADDRESS_TOKEN_CHECKS_MAX: usize = 256;
 
 /// Number of callers that it takes to use up one of these limits.
 pub const UNFINISHED_SHARES: usize = 4;
@@ -598,13 +619,13 @@ pub const NODE_CALLS_MAX: usize = 32;
 pub const SESSION_COMMANDS_IN_FLIGHT: usize = 64;
 
 /// Maximum number of log chunks that wait for the user.
-pub const LOG_FRAMES_IN_FLIGHT: usize = 16;
+pub const LOG_FRAMES_IN_FLIGHT: usize = 4;
 
 /// Time limit for the first chunk of a log.
 pub const LOG_ANSWER_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Maximum number of frames that wait in one direction of a stream into a pod.
-pub const STREAM_FRAMES_IN_FLIGHT: usize = 8;
+pub const STREAM_FRAMES_IN_FLIGHT: usize = 4;
 
 /// Time limit for a node to open a stream into a pod.
 pub const STREAM_ANSWER_DEADLINE: Duration = Duration::from_secs(15);
@@ -620,11 +641,22 @@ pub const STREAM_CLOSE_PATIENCE: Duration = Duration::from_secs(300);
 pub const WEBSOCKET_MESSAGE_MAX_BYTES: usize = 1 << 20;
 /// The same for the standard input of a command. Some clients send a whole file as one message.
 pub const WEBSOCKET_INPUT_MAX_BYTES: usize = 16 << 20;
-/// Number of commands in one namespace that can get such large messages at the same time.
-pub const WEBSOCKET_LARGE_INPUTS_MAX: usize = 16;
+/// Step in which the largest message of a WebSocket is counted, in bytes. The first one is free.
+pub const WEBSOCKET_STEP_BYTES: usize = 128 << 10;
+/// Maximum size of these messages for one user, or for the accounts of one namespace, in bytes. All together have
+/// [`UNFINISHED_SHARES`] times as much.
+pub const TENANT_WEBSOCKET_BYTES: usize = 64 << 20;
+/// Maximum size of the unsent data of a WebSocket, in bytes. Pongs pile up there if a client sends pings and does not read.
+pub const WEBSOCKET_UNSENT_MAX_BYTES: usize = 256 << 10;
+
+/// Maximum number of logs and streams into pods of one user, or of the accounts of one namespace; the same for their WebSocket and
+/// SPDY connections. All together have [`UNFINISHED_SHARES`] times as many.
+pub const TENANT_STREAMS_MAX: usize = 256;
 
 /// Largest piece of data in one frame of a stream into a pod, in bytes. Clients may send more at a time.
-pub const STREAM_PIECE_MAX_BYTES: usize = 256 << 10;
+pub const STREAM_PIECE_MAX_BYTES: usize = 64 << 10;
+/// Largest frame that a gRPC caller can send into a stream, in bytes. Older servers pass on pieces of 256 KiB.
+pub const STREAM_FRAME_MAX_BYTES: usize = 257 << 10;
 
 /// Maximum number of connections that one port-forward request carries at a time.
 pub const FORWARDED_CONNECTIONS_MAX: usize = 1_024;

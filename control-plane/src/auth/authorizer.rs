@@ -12,6 +12,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use prost::Message;
 use tokio::sync::watch;
 use trireme_logic::{
     audit::Target,
@@ -30,7 +31,7 @@ use trireme_store::{flow_control::Flow, kv::Revision};
 
 use super::notes::FlowUids;
 use crate::{
-    limits::{CLOSED_LEVEL_RETRY, PERMISSIONS_WAIT},
+    limits::{CLOSED_LEVEL_RETRY, PERMISSIONS_WAIT, REVIEWED_RULES_MAX_BYTES},
     pki::{GROUP_ADMINS, GROUP_NODES, GROUP_SERVERS, NODE_PREFIX, SERVER_PREFIX},
     status::ApiError,
 };
@@ -312,8 +313,8 @@ impl Authorizer {
         self.read(|index| index.decide_path(user, verb, path).map(|grant| grant.to_string()))
     }
 
-    /// Returns all rules that apply to the user in a namespace.
-    pub(crate) fn rules(&self, user: &UserInfo, namespace: &str) -> Vec<PolicyRule> {
+    /// Returns the rules that apply to the user in a namespace, and false if they are too large to return all.
+    pub(crate) fn rules(&self, user: &UserInfo, namespace: &str) -> (Vec<PolicyRule>, bool) {
         let mut rules = match standing(user) {
             Standing::Superuser => vec![
                 rule(&[ALL], ALL, &[ALL]),
@@ -333,8 +334,8 @@ impl Authorizer {
             }
             Standing::Other => Vec::new(),
         };
-        self.read(|index| rules.extend(index.rules_of(user, namespace).cloned()));
-        rules
+        let is_complete = self.read(|index| add_within_limit(&mut rules, index.rules_of(user, namespace)));
+        (rules, is_complete)
     }
 
     /// Checks that a new or changed role or binding grants only what the user has.
@@ -355,6 +356,19 @@ impl fmt::Debug for Authorizer {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Authorizer")
     }
+}
+
+/// Adds rules up to [`REVIEWED_RULES_MAX_BYTES`]. Returns false if some did not fit.
+fn add_within_limit<'a>(rules: &mut Vec<PolicyRule>, more: impl Iterator<Item = &'a PolicyRule>) -> bool {
+    let mut bytes = 0;
+    for rule in more {
+        bytes += rule.encoded_len();
+        if bytes > REVIEWED_RULES_MAX_BYTES {
+            return false;
+        }
+        rules.push(rule.clone());
+    }
+    true
 }
 
 fn standing(user: &UserInfo) -> Standing<'_> {
@@ -464,6 +478,17 @@ mod tests {
 
     fn may(name: &str, groups: &[&str], access: Access<'_>) -> bool {
         Authorizer::default().may(&user(name, texts(groups)), access)
+    }
+
+    #[test]
+    fn a_review_gets_rules_up_to_a_limit() {
+        let large = rule(&["get"], &"x".repeat(REVIEWED_RULES_MAX_BYTES / 3), &["pods"]);
+        for (count, is_complete) in [(2, true), (1_000, false)] {
+            let mut rules = Vec::new();
+            let more = std::iter::repeat_n(&large, count);
+            assert_eq!(add_within_limit(&mut rules, more), is_complete);
+            assert_eq!(rules.len(), 2);
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::{
 
 use trireme_logic::account_tokens::account_of_user;
 
+use super::{Identity, Role};
 use crate::limits::CALLER_COUNTERS;
 
 /// Returns the name under which a user is counted.
@@ -32,9 +33,12 @@ pub(crate) struct Budget {
     whole: Option<Arc<Self>>,
 }
 
-/// One unit of a [`Budget`]. Dropping it returns the unit.
+/// Units of a [`Budget`]. Dropping it returns them.
 #[derive(Debug)]
-pub(crate) struct Slot(Arc<Budget>);
+pub(crate) struct Slot {
+    budget: Arc<Budget>,
+    units: usize,
+}
 
 impl Budget {
     pub(crate) fn new(most: usize) -> Arc<Self> {
@@ -66,7 +70,15 @@ impl Budget {
 
     /// Counts one unit if it fits.
     pub(crate) fn slot(self: &Arc<Self>) -> Option<Slot> {
-        self.take(1).then(|| Slot(Arc::clone(self)))
+        self.slot_of(1)
+    }
+
+    /// Counts `units` if they fit.
+    pub(crate) fn slot_of(self: &Arc<Self>, units: usize) -> Option<Slot> {
+        self.take(units).then(|| Slot {
+            budget: Arc::clone(self),
+            units,
+        })
     }
 
     /// Counts one unit even if it does not fit.
@@ -74,13 +86,16 @@ impl Budget {
         for budget in std::iter::successors(Some(self), |budget| budget.whole.as_ref()) {
             budget.held.fetch_add(1, Ordering::Relaxed);
         }
-        Slot(Arc::clone(self))
+        Slot {
+            budget: Arc::clone(self),
+            units: 1,
+        }
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.0.give_back(1);
+        self.budget.give_back(self.units);
     }
 }
 
@@ -107,11 +122,37 @@ impl CallerBudgets {
         let hash = self.hasher.hash_one(caller) as usize;
         Arc::clone(&self.parts[hash % self.parts.len()])
     }
+
+    /// Returns the budget of a caller's tenant. Administrators and servers have no limit.
+    pub(crate) fn of_tenant(&self, identity: &Identity) -> Arc<Budget> {
+        match identity.role() {
+            Role::Admin | Role::Server | Role::System => Budget::new(usize::MAX),
+            Role::Node | Role::User | Role::Anonymous => self.of(tenant_of(identity.user(), false)),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{auth::Peer, pki::Subject};
+
+    #[test]
+    fn only_administrators_exceed_the_limit_of_a_tenant() {
+        let budgets = CallerBudgets::new(2, Some(2));
+        let user = Subject::User {
+            name: "ann".into(),
+            groups: Vec::new(),
+        };
+        for (subject, fits) in [(user, false), (Subject::Admin, true)] {
+            let peer = Peer::for_tests(Some(subject));
+            let identity = peer.identity().expect("known");
+            let held = budgets.of_tenant(identity).slot_of(2).expect("there is room");
+            assert_eq!(budgets.of_tenant(identity).slot().is_some(), fits);
+            drop(held);
+            assert!(budgets.of_tenant(identity).slot_of(2).is_some());
+        }
+    }
 
     #[test]
     fn the_accounts_of_a_namespace_are_one_tenant() {

@@ -4,18 +4,29 @@ use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
-use trireme_logic::object::ObjectKey;
+use trireme_logic::{object::ObjectKey, rbac::Access};
 use trireme_proto::{
     api::core::v1::{ContainerState, EphemeralContainer, Pod, PodSpec},
     v1::{FetchLogs, LogsChunk, LogsRequest},
 };
 
+use super::streams::{STREAMS, admit_stream};
 use crate::{
     admission::ops_of,
     auth::{Permit, Subresource},
-    nodes::NodeAccess,
+    nodes::{NodeAccess, tunnel::holding},
     registry::{ReadFrom, Registry},
     status::{ApiError, Reason},
+};
+
+/// Access of a log collector. It follows all containers, so only the limits of namespaces and nodes apply to it.
+const ALL_LOGS: Access<'static> = Access {
+    verb: "get",
+    group: "",
+    resource: "pods",
+    subresource: "log",
+    namespace: "",
+    name: "",
 };
 
 /// Finds the pod's node and requests the log from it. The log ends with the permission.
@@ -47,7 +58,15 @@ pub(crate) async fn logs(
         pod_uid: object.metadata().uid.clone(),
         logs: Some(request),
     };
-    let chunks = source.logs(&spec.node_name, fetch).await?;
+    let slot = if permit.identity().may(ALL_LOGS) {
+        None
+    } else {
+        Some(admit_stream(&STREAMS.of_tenant(permit.identity()))?)
+    };
+    let mut chunks = source.logs(&spec.node_name, fetch).await?;
+    if let Some(slot) = slot {
+        chunks = holding(slot, chunks);
+    }
     let chunks = permit.end(registry.environment().now()).limit(chunks, Err);
     begun(chunks)
         .await

@@ -170,10 +170,9 @@ fn verdict(
 }
 
 fn rules_in(authorizer: &Authorizer, user: &UserInfo, namespace: &str) -> SubjectRulesReviewStatus {
-    let (paths, resources): (Vec<PolicyRule>, Vec<PolicyRule>) = authorizer
-        .rules(user, namespace)
-        .into_iter()
-        .partition(|rule| !rule.non_resource_urls.is_empty());
+    let (rules, is_complete) = authorizer.rules(user, namespace);
+    let (paths, resources): (Vec<PolicyRule>, Vec<PolicyRule>) =
+        rules.into_iter().partition(|rule| !rule.non_resource_urls.is_empty());
     let resources = resources.into_iter().map(|rule| ResourceRule {
         verbs: rule.verbs,
         api_groups: rule.api_groups,
@@ -187,6 +186,7 @@ fn rules_in(authorizer: &Authorizer, user: &UserInfo, namespace: &str) -> Subjec
     SubjectRulesReviewStatus {
         resource_rules: resources.collect(),
         non_resource_rules: paths.collect(),
+        incomplete: !is_complete,
         ..SubjectRulesReviewStatus::default()
     }
 }

@@ -1,6 +1,6 @@
 //! Resolves a request for a stream into a pod to the pod's node, which opens it.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use trireme_logic::object::ObjectKey;
 use trireme_proto::{
@@ -11,12 +11,25 @@ use trireme_proto::{
 use super::logs::container;
 use crate::{
     admission::ops_of,
-    auth::{Permit, Subresource},
+    auth::{Budget, CallerBudgets, Identity, Permit, Slot, Subresource},
     environment::Environment,
-    nodes::{NodeAccess, NodeStream},
+    limits::{BODY_RETRY, TENANT_STREAMS_MAX, UNFINISHED_SHARES},
+    nodes::{NodeAccess, NodeStream, tunnel::holding},
     registry::{ReadFrom, Registry},
     status::ApiError,
 };
+
+/// Counts the logs and streams of each tenant. Each holds unread data in both directions.
+pub(super) static STREAMS: LazyLock<CallerBudgets> =
+    LazyLock::new(|| CallerBudgets::new(TENANT_STREAMS_MAX, Some(UNFINISHED_SHARES * TENANT_STREAMS_MAX)));
+
+/// Counts a new log or stream.
+pub(super) fn admit_stream(budget: &Arc<Budget>) -> Result<Slot, ApiError> {
+    let message = "too many requests: too many logs and streams into pods are open; close some";
+    budget
+        .slot()
+        .ok_or_else(|| ApiError::too_many_requests(message, BODY_RETRY))
+}
 
 /// A pod that has a node.
 #[derive(Debug, Clone)]
@@ -27,6 +40,8 @@ pub(crate) struct PodOnNode {
     spec: PodSpec,
     /// Addresses in the pod's status.
     addresses: Vec<String>,
+    /// Counts the streams of the caller.
+    budget: Arc<Budget>,
 }
 
 impl PodOnNode {
@@ -61,7 +76,19 @@ impl PodOnNode {
             node: spec.node_name.clone(),
             addresses: addresses.map(|address| address.ip.clone()).collect(),
             spec,
+            budget: STREAMS.of_tenant(permit.identity()),
         })
+    }
+
+    /// Counts streams for another caller than the one that found the pod.
+    pub(crate) fn count_for(&mut self, identity: &Identity) {
+        self.budget = STREAMS.of_tenant(identity);
+    }
+
+    /// Drops the spec, which can be large. Connections to ports do not need it.
+    pub(crate) fn without_spec(mut self) -> Self {
+        self.spec = PodSpec::default();
+        self
     }
 
     /// Returns the name of the pod's node.
@@ -88,7 +115,7 @@ impl PodOnNode {
     /// Opens a stream into the pod.
     ///
     /// # Errors
-    /// `BadRequest` for an invalid action, and those of the node.
+    /// `BadRequest` for an invalid action, `TooManyRequests`, and those of the node.
     pub(crate) async fn open(
         &self,
         nodes: &dyn NodeAccess,
@@ -106,7 +133,10 @@ impl PodOnNode {
             pod_uid: self.uid.clone(),
             target: Some(target),
         };
-        nodes.open_stream(request).await
+        let slot = admit_stream(&self.budget)?;
+        let NodeStream { sender, frames } = nodes.open_stream(request).await?;
+        let frames = holding(slot, frames);
+        Ok(NodeStream { sender, frames })
     }
 
     /// Checks an action, and fills in the name of the only container.
@@ -196,6 +226,7 @@ mod tests {
                 ..PodSpec::default()
             },
             addresses: Vec::new(),
+            budget: Budget::new(1),
         }
     }
 

@@ -52,7 +52,8 @@ pub(crate) struct NodeSessions {
 
 #[derive(Debug, Default)]
 struct State {
-    sessions: BTreeMap<String, Session>,
+    /// Open sessions of each node, the newest last.
+    sessions: BTreeMap<String, Vec<Session>>,
     /// Open log requests by id: the node that may answer, and the receiver of the log.
     log_requests: BTreeMap<String, (String, mpsc::Sender<LogFrame>)>,
     /// Streams that agents have not opened yet, by request id.
@@ -79,6 +80,13 @@ impl std::fmt::Debug for AwaitedStream {
     }
 }
 
+impl State {
+    /// Returns the session that gets the commands for a node.
+    fn session(&self, node: &str) -> Option<&Session> {
+        self.sessions.get(node)?.last()
+    }
+}
+
 impl NodeSessions {
     /// Counts a lasting call of a node. Returns `None` if the node has too many.
     pub(crate) fn admit_call(&self, node: &str) -> Option<Slot> {
@@ -87,8 +95,8 @@ impl NodeSessions {
         calls.or_insert_with(|| Budget::new(NODE_CALLS_MAX)).slot()
     }
 
-    /// Adds a session. It replaces an older one of the same node. `certificate` has the expiry of the agent's certificate, in
-    /// seconds since 1970, and the name of the authority that signed it.
+    /// Adds a session. Older ones of the same node get no commands while it is open. `certificate` has the expiry of the agent's
+    /// certificate, in seconds since 1970, and the name of the authority that signed it.
     pub(crate) fn open(&self, node: &str, commands: mpsc::Sender<SessionResponse>, certificate: (i64, String)) -> u64 {
         let id = self.next_session.fetch_add(1, Ordering::Relaxed);
         let session = Session {
@@ -97,7 +105,7 @@ impl NodeSessions {
             certificate,
             program: None,
         };
-        self.lock().sessions.insert(node.to_owned(), session);
+        self.lock().sessions.entry(node.to_owned()).or_default().push(session);
         id
     }
 
@@ -107,7 +115,7 @@ impl NodeSessions {
         let state = self.lock();
         let sessions = state.sessions.iter();
         sessions
-            .map(|(node, session)| (node.clone(), session.certificate.clone()))
+            .filter_map(|(node, open)| Some((node.clone(), open.last()?.certificate.clone())))
             .collect()
     }
 
@@ -127,7 +135,7 @@ impl NodeSessions {
             clean(&mut release.version, PROGRAM_NAME_MAX_BYTES);
             clean(&mut release.architecture, PROGRAM_NAME_MAX_BYTES);
         }
-        if let Some(session) = self.lock().sessions.get_mut(node) {
+        if let Some(session) = self.lock().sessions.get_mut(node).and_then(|open| open.last_mut()) {
             session.program = Some(program);
         }
     }
@@ -137,14 +145,14 @@ impl NodeSessions {
         let state = self.lock();
         let sessions = state.sessions.iter();
         sessions
-            .filter_map(|(node, session)| Some((node.clone(), session.program.clone()?)))
+            .filter_map(|(node, open)| Some((node.clone(), open.last()?.program.clone()?)))
             .collect()
     }
 
     /// Sends an order to an agent that is connected to this server and has yet to follow it.
     pub(crate) fn order_program(&self, node: &str, order: &ProgramOrder) {
         let state = self.lock();
-        if let Some(session) = state.sessions.get(node)
+        if let Some(session) = state.session(node)
             && session.program.as_ref().is_some_and(|program| program.needs(order))
         {
             let message = Some(session_response::Message::SwitchProgram(order.clone()));
@@ -156,17 +164,23 @@ impl NodeSessions {
     /// Removes a session.
     pub(crate) fn close(&self, node: &str, id: u64) {
         let mut state = self.lock();
-        if state.sessions.get(node).is_some_and(|session| session.id == id) {
-            state.sessions.remove(node);
+        if let Some(open) = state.sessions.get_mut(node) {
+            open.retain(|session| session.id != id);
+            if open.is_empty() {
+                state.sessions.remove(node);
+            }
         }
-        // Each open call has a reference.
-        state.calls.retain(|_, calls| Arc::strong_count(calls) > 1);
+        // Calls can outlast the session, so their counters are removed later, many at a time.
+        if state.calls.len() > 2 * state.sessions.len() {
+            // Each open call has a reference.
+            state.calls.retain(|_, calls| Arc::strong_count(calls) > 1);
+        }
     }
 
     /// Requests a log from a node. `None` if the node is not connected to this server.
     pub(crate) fn fetch_logs(&self, node: &str, fetch: FetchLogs) -> Option<mpsc::Receiver<LogFrame>> {
         let mut state = self.lock();
-        let session = state.sessions.get(node)?;
+        let session = state.session(node)?;
         let request_id = fetch.request_id.clone();
         let command = SessionResponse {
             message: Some(session_response::Message::FetchLogs(fetch)),
@@ -195,7 +209,7 @@ impl NodeSessions {
         request: StreamRequest,
     ) -> Option<(mpsc::Sender<StreamFrame>, oneshot::Receiver<AgentFrames>)> {
         let mut state = self.lock();
-        let session = state.sessions.get(&request.node)?;
+        let session = state.session(&request.node)?;
         let (node, request_id) = (request.node.clone(), request.request_id.clone());
         let command = SessionResponse {
             message: Some(session_response::Message::OpenStream(request)),
@@ -224,6 +238,21 @@ impl NodeSessions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_newest_open_session_gets_the_commands() {
+        let sessions = NodeSessions::default();
+        let open = || {
+            let (commands, received) = mpsc::channel(1);
+            (sessions.open("a", commands, (0, String::new())), received)
+        };
+        for (id, mut received) in [open(), open()].into_iter().rev() {
+            assert!(sessions.fetch_logs("a", FetchLogs::default()).is_some());
+            assert!(received.try_recv().is_ok());
+            sessions.close("a", id);
+        }
+        assert!(sessions.lock().sessions.is_empty());
+    }
 
     #[test]
     fn each_node_has_its_own_limit_of_calls() {

@@ -11,7 +11,7 @@ use trireme_store::{
 
 use super::Registry;
 use crate::{
-    auth::Permit,
+    auth::{Identity, Permit, RequestPermit, Verb},
     status::ApiError,
     trace::{record, timed},
 };
@@ -57,12 +57,38 @@ impl Registry {
     /// Reserves memory for a response of `bytes` bytes, until the client has received it.
     ///
     /// # Errors
-    /// `TooManyRequests` if there is not enough. The response must then be dropped.
-    pub fn room(&self, permit: &Permit, bytes: usize) -> Result<Option<ResponseReservation>, ApiError> {
+    /// `TooManyRequests` if there is not enough. The response must then be dropped. After a write it is `UnknownOutcome`, because
+    /// clients take a refusal to mean that nothing changed.
+    pub fn room(&self, permit: &RequestPermit, bytes: usize) -> Result<Option<ResponseReservation>, ApiError> {
+        let room = self.room_for(permit.requester(0), bytes);
+        if matches!(permit.request().verb(), Verb::Get | Verb::List | Verb::Watch) {
+            return room;
+        }
+        room.map_err(|_| {
+            ApiError::unknown_outcome(
+                "the request was carried out, but too many responses are unread; read them, and then get the object",
+            )
+        })
+    }
+
+    /// Does the same for a response that needs no permit, such as the answer to a review.
+    pub(crate) fn room_of_caller(
+        &self,
+        identity: &Identity,
+        bytes: usize,
+    ) -> Result<Option<ResponseReservation>, ApiError> {
+        let (level, flow) = (PriorityLevel::Users, identity.flow());
+        self.room_for(Requester { level, flow }, bytes)
+    }
+
+    fn room_for(
+        &self,
+        Requester { level, flow }: Requester,
+        bytes: usize,
+    ) -> Result<Option<ResponseReservation>, ApiError> {
         let Some(flow_control) = self.kv.flow_control() else {
             return Ok(None);
         };
-        let Requester { level, flow } = permit.requester(0);
         let mut room = flow_control.reserve_response(flow);
         room.reserve(level, bytes).map_err(KvError::from)?;
         Ok(Some(room))

@@ -7,7 +7,7 @@ use super::{
     Stored,
     topics::{self, NODE},
 };
-use crate::status::ApiError;
+use crate::{limits::WATCH_SELECTOR_TERMS_MAX, status::ApiError};
 
 const NAME: &str = "metadata.name";
 const NAMESPACE: &str = "metadata.namespace";
@@ -50,6 +50,22 @@ impl Selection {
             }
         }
         Ok(Self { labels, fields })
+    }
+
+    /// Parses the selectors of a watch. Refuses too many terms first, because parsing them is the larger cost (invariant I9).
+    ///
+    /// # Errors
+    /// `BadRequest`, also for more than [`WATCH_SELECTOR_TERMS_MAX`] terms.
+    pub(crate) fn parse_for_watch(info: &KindInfo, labels: &str, fields: &str) -> Result<Self, ApiError> {
+        let terms_of = |text: &str| text.split_terminator(',').count();
+        let terms = terms_of(labels) + terms_of(fields);
+        if terms > WATCH_SELECTOR_TERMS_MAX {
+            return Err(ApiError::bad_request(format!(
+                "the selectors have {terms} terms, and those of a watch may have {WATCH_SELECTOR_TERMS_MAX}; select by a \
+                 label that the objects share"
+            )));
+        }
+        Self::parse(info, labels, fields)
     }
 
     /// Returns true if all objects are selected.
@@ -141,6 +157,17 @@ mod tests {
             check(labels, fields, &pod, expected);
         }
         check("", "spec.unschedulable=false", &mk_node("n1"), true);
+    }
+
+    #[test]
+    fn a_watch_has_fewer_terms_than_a_list() {
+        let values = format!("a in ({})", ["b"; WATCH_SELECTOR_TERMS_MAX].join(","));
+        let requirements = ["!a"; WATCH_SELECTOR_TERMS_MAX].join(",");
+        for labels in [values, requirements] {
+            Selection::parse_for_watch(&Pod::INFO, &labels, "").expect("at the limit");
+            Selection::parse_for_watch(&Pod::INFO, &labels, "metadata.name=a").expect_err("one term more");
+            Selection::parse(&Pod::INFO, &labels, "metadata.name=a").expect("a list has no such limit");
+        }
     }
 
     #[test]

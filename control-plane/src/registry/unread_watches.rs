@@ -25,18 +25,6 @@ pub(super) struct UnreadWatches {
     open: CallerBudgets,
 }
 
-/// Counts the memory of an open watch until it is dropped.
-struct WatchMemory {
-    budget: Arc<Budget>,
-    bytes: usize,
-}
-
-impl Drop for WatchMemory {
-    fn drop(&mut self) {
-        self.budget.give_back(self.bytes);
-    }
-}
-
 /// Permission to start one watch.
 pub(crate) struct WatchTicket(Option<CountedWatch>);
 
@@ -46,7 +34,7 @@ struct CountedWatch {
     starting: Option<Arc<Slot>>,
     /// The slot that the unsent pieces of the watch share.
     slot: Weak<Slot>,
-    _memory: WatchMemory,
+    _memory: Slot,
 }
 
 /// A piece of a watch. The connection drops it when it is sent.
@@ -80,15 +68,15 @@ impl UnreadWatches {
             return Err(ApiError::too_many_requests(message, BODY_RETRY));
         };
         let bytes = WATCH_BYTES + selector_bytes * SELECTOR_BYTES_A_BYTE;
-        if !open.take(bytes) {
+        let Some(memory) = open.slot_of(bytes) else {
             let message = "too many requests: too many watches are open; close some, or use shorter selectors";
             return Err(ApiError::too_many_requests(message.to_owned(), BODY_RETRY));
-        }
+        };
         Ok(WatchTicket(Some(CountedWatch {
             budget,
             slot: Arc::downgrade(&slot),
             starting: Some(slot),
-            _memory: WatchMemory { budget: open, bytes },
+            _memory: memory,
         })))
     }
 }

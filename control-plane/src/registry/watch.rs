@@ -284,7 +284,7 @@ impl ObjectWatch {
         self.position
     }
 
-    /// Takes the pending events out.
+    /// Returns true if events wait to be delivered.
     #[must_use]
     pub fn has_pending(&self) -> bool {
         !self.pending.is_empty()

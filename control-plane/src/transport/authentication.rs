@@ -111,7 +111,11 @@ pub(super) async fn identify(
                 None => cookie::token(headers)?.map(Cow::Owned),
             };
             if let Some(token) = token {
-                let (user, credentials) = tokens.authenticate(&token).await?;
+                let check = tokens.authenticate(&token);
+                let (user, credentials) = match connection.get::<BodySender>() {
+                    Some(sender) => sender.check_token(check).await?,
+                    None => check.await?,
+                };
                 identity = identity.acting_as(user).proven_by(credentials);
             } else {
                 require_open_path(tokens.authenticators().active().anonymous(), uri.path())?;

@@ -5,8 +5,9 @@
 //! limit, so that it cannot make the server refuse the messages of others.
 
 use std::{
+    future::poll_fn,
     net::IpAddr,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{Arc, OnceLock},
     task::{Context, Poll},
     time::Duration,
@@ -23,8 +24,9 @@ use super::{
     rest::ProxiedPath,
 };
 use crate::{
-    auth::{Budget, CallerBudgets, Identity, Role, tenant_of},
+    auth::{Budget, CallerBudgets, Identity, Role, Slot, tenant_of},
     limits,
+    status::ApiError,
 };
 
 /// Size of the prefix of a gRPC message: compression flag and length.
@@ -37,7 +39,11 @@ pub(super) struct PortBudgets {
     pub(super) trusted: Arc<Budget>,
     nodes: CallerBudgets,
     users: CallerBudgets,
+    /// Requests without credentials that do not count for `strangers`, by address. Joins and sign-ins get through with them.
+    first_requests: CallerBudgets,
     strangers: CallerBudgets,
+    /// Requests that wait for the check of their token, by address.
+    token_checks: CallerBudgets,
 }
 
 impl PortBudgets {
@@ -47,7 +53,9 @@ impl PortBudgets {
             trusted: Budget::new(most),
             nodes: divided(most),
             users: divided(most),
+            first_requests: CallerBudgets::new(limits::ADDRESS_UNFINISHED_REQUESTS, None),
             strangers: divided(most.min(limits::STRANGERS_UNFINISHED_BYTES)),
+            token_checks: CallerBudgets::new(limits::ADDRESS_TOKEN_CHECKS_MAX, None),
         })
     }
 
@@ -84,6 +92,25 @@ impl BodySender {
         if let Some(budget) = self.port.of(identity) {
             let _ = self.identified.set(budget);
         }
+    }
+
+    /// Returns the limit of the caller, as far as it is known.
+    pub(super) fn budget(&self) -> Arc<Budget> {
+        let identified = self.identified.get().cloned();
+        identified.unwrap_or_else(|| self.port.strangers.of(self.address))
+    }
+
+    /// Runs the check of the caller's token. A check that has to wait counts for the address, because its request holds memory.
+    pub(super) async fn check_token<T>(&self, check: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
+        let mut check = pin!(check);
+        if let Poll::Ready(outcome) = poll_fn(|context| Poll::Ready(check.as_mut().poll(context))).await {
+            return outcome;
+        }
+        let Some(_slot) = self.port.token_checks.of(self.address).slot() else {
+            let message = "too many requests of this address wait for the check of their token; send fewer at a time";
+            return Err(ApiError::too_many_requests(message, limits::BODY_RETRY));
+        };
+        check.await
     }
 }
 
@@ -160,6 +187,8 @@ pub(super) struct Paced {
     deadline: Option<Pin<Box<Sleep>>>,
     /// The caller, until the body is first read from. `None` if the connection has identified it.
     sender: Option<BodySender>,
+    /// Set for a stranger's request that has room whatever other addresses send.
+    first_request: Option<Slot>,
 }
 
 impl Paced {
@@ -181,6 +210,7 @@ impl Paced {
             patience,
             deadline: None,
             sender: head.extensions.get::<BodySender>().cloned(),
+            first_request: None,
         }
     }
 
@@ -197,10 +227,13 @@ impl Paced {
         if self.place != Place::PassedOn {
             self.place = Place::Whole;
         }
-        self.held.budgets = Budgets([
-            Budget::new(limits::STRANGER_REQUEST_BYTES),
-            sender.port.strangers.of(sender.address),
-        ]);
+        self.first_request = sender.port.first_requests.of(sender.address).slot();
+        let of_port = if self.first_request.is_some() {
+            Budget::new(limits::STRANGER_REQUEST_BYTES)
+        } else {
+            sender.port.strangers.of(sender.address)
+        };
+        self.held.budgets = Budgets([Budget::new(limits::STRANGER_REQUEST_BYTES), of_port]);
         self.held.take(limits::STRANGER_HEAD_BYTES)
     }
 
@@ -293,11 +326,33 @@ impl Body for Paced {
 
 #[cfg(test)]
 mod tests {
+    use std::future::{pending, ready};
+
+    use futures::FutureExt;
+
     use super::*;
-    use crate::{auth::Peer, pki::Subject};
+    use crate::{auth::Peer, pki::Subject, status::Reason};
 
     fn budget_of(port: &PortBudgets, subject: Option<Subject>) -> Option<Arc<Budget>> {
         port.of(Peer::for_tests(subject).identity().expect("known"))
+    }
+
+    #[test]
+    fn only_checks_that_wait_count_for_the_address() {
+        let sender = BodySender::new(PortBudgets::new(0), IpAddr::from([192, 0, 2, 1]));
+        let slow = || sender.check_token(pending::<Result<(), ApiError>>());
+        let mut waiting = Vec::new();
+        for _ in 0..limits::ADDRESS_TOKEN_CHECKS_MAX {
+            let mut check = Box::pin(slow());
+            assert!(check.as_mut().now_or_never().is_none());
+            waiting.push(check);
+        }
+        let refused = slow().now_or_never().expect("done").expect_err("refused");
+        assert_eq!(refused.reason(), Reason::TooManyRequests);
+        let quick = sender.check_token(ready(Ok(())));
+        assert!(quick.now_or_never().expect("done").is_ok());
+        drop(waiting);
+        assert!(slow().now_or_never().is_none());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::{convert::Infallible, future::pending, io, net::SocketAddr, pin::pin, s
 
 use axum::body::Body;
 use futures::FutureExt;
-use http::{Request, Response};
+use http::{Request, Response, Version};
 use hyper::body::Incoming;
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
@@ -33,6 +33,7 @@ use super::{
     etcd::EtcdDirect,
     handover::Handover,
     held_body::HeldBody,
+    unsent::UnsentResponses,
 };
 use crate::{
     auth::{Budget, Credentials, Peer, Role},
@@ -442,6 +443,8 @@ async fn serve_requests(
             Some((Arc::clone(port), counted.clone())),
         )
     };
+    let is_trusted = own.as_ref().is_some_and(|own| Arc::ptr_eq(own, &port.trusted));
+    let unsent = (!is_trusted).then(|| UnsentResponses::new(own.clone(), stalled.clone()));
     let budgets = Budgets([
         Budget::new(bounds.connection_bytes),
         own.unwrap_or_else(|| Arc::clone(&port.trusted)),
@@ -456,6 +459,9 @@ async fn serve_requests(
             head.extensions.insert(counted.clone());
         }
         let body = Paced::new(body, &head, budgets.clone(), bounds.message);
+        // HTTP/1.1 has one response at a time.
+        let unsent = unsent.clone().filter(|_| head.version == Version::HTTP_2);
+        let sender = head.extensions.get::<BodySender>().cloned();
         let request = Request::from_parts(head, body);
         let (router, direct, stalled) = (router.clone(), direct.clone(), on_stall.clone());
         let connection = (peer.clone(), offered.clone());
@@ -466,6 +472,10 @@ async fn serve_requests(
                     FastPath::Passed(request) => route(router, request.map(Body::new), connection, &stalled).await,
                 },
                 None => route(router, request.map(Body::new), connection, &stalled).await,
+            };
+            let answer = match unsent {
+                Some(unsent) => answer.map(|answer| unsent.count(answer, sender.as_ref())),
+                None => answer,
             };
             answer.map(|answer| answer.map(|body| HeldBody::new(body, open)))
         }

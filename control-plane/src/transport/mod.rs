@@ -30,6 +30,7 @@ mod request_metrics;
 mod request_span;
 mod rest;
 mod routes;
+mod unsent;
 mod websocket_token;
 
 #[cfg(feature = "fuzz")]

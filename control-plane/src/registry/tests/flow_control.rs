@@ -67,6 +67,31 @@ async fn what_is_large_is_refused_when_no_turn_comes_and_what_is_small_is_not() 
 }
 
 #[tokio::test]
+async fn a_response_without_a_permit_holds_room() {
+    let harness = Harness::new().await;
+    let permit = admin(Verb::Get, "configmaps", "default", "a");
+    let room = harness.registry.room_of_caller(permit.identity(), 1 << 20);
+    let room = room.expect("there is room");
+    assert_eq!(flow_control(&harness).usage().users.response_bytes, 1 << 20);
+    drop(room);
+    assert_eq!(flow_control(&harness).usage().users.response_bytes, 0);
+}
+
+#[tokio::test]
+async fn a_write_without_room_for_its_response_is_not_called_refused() {
+    let harness = Harness::new().await;
+    let room = |verb| {
+        harness
+            .registry
+            .room(&admin(verb, "configmaps", "default", "a"), 1 << 20)
+    };
+    let _held: Vec<_> = (0..10_000).map_while(|_| room(Verb::Get).ok()).collect();
+    let reason = |verb| room(verb).err().map(|error| error.reason());
+    assert_eq!(reason(Verb::Get), Some(Reason::TooManyRequests));
+    assert_eq!(reason(Verb::Update), Some(Reason::UnknownOutcome));
+}
+
+#[tokio::test]
 async fn a_list_holds_room_until_its_client_has_it() {
     let harness = Harness::new().await;
     create_large(&harness, 6).await;

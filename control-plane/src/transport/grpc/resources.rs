@@ -13,6 +13,7 @@ use futures::{
     StreamExt,
     stream::{BoxStream, Empty},
 };
+use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 use trireme_logic::{
     kinds,
@@ -26,7 +27,7 @@ use trireme_proto::v1::{
     resources_server::Resources,
 };
 
-use trireme_store::flow_control::attach_reservation;
+use trireme_store::flow_control::{ResponseReservation, attach_reservation};
 
 pub(crate) use watch_wire::ResourcesRoute;
 
@@ -198,27 +199,20 @@ impl ResourcesService {
                 items.push(answer.item(stored)?);
             }
         }
-        let mut response = Response::new(ListResponse {
+        let response = ListResponse {
             items,
             revision: page.revision,
             r#continue: page.continue_token,
             remaining_item_count: page.remaining,
             columns: answer.columns(info.kind()),
-        });
-        if let Some(room) = page.room {
-            attach_reservation(&mut response, room);
-        }
-        Ok(response)
+        };
+        Ok(with_room(response, page.room))
     }
 
     /// Returns one object, with the memory reservation for it.
-    fn single(&self, permit: &RequestPermit, item: Item) -> Result<Response<Item>, ApiError> {
-        let room = self.registry.room(permit, item.object.len())?;
-        let mut response = Response::new(item);
-        if let Some(room) = room {
-            attach_reservation(&mut response, room);
-        }
-        Ok(response)
+    fn single<T: Message>(&self, permit: &RequestPermit, message: T) -> Result<Response<T>, ApiError> {
+        let room = self.registry.room(permit, message.encoded_len())?;
+        Ok(with_room(message, room))
     }
 
     async fn create_item(&self, permit: &RequestPermit, request: CreateRequest) -> Result<Item, ApiError> {
@@ -296,6 +290,15 @@ impl ResourcesService {
     }
 }
 
+/// Returns a response that holds its memory reservation until the client has received it.
+fn with_room<T>(message: T, room: Option<ResponseReservation>) -> Response<T> {
+    let mut response = Response::new(message);
+    if let Some(room) = room {
+        attach_reservation(&mut response, room);
+    }
+    response
+}
+
 /// Returns the kind of review that a request creates.
 fn review_of(resource: &ResourceRef) -> Option<&'static dyn KindOps> {
     let is_whole = resource.name.is_empty() && resource.subresource.is_empty();
@@ -334,8 +337,10 @@ impl Resources for ResourcesService {
     }
 
     async fn explain(&self, request: Request<ExplainRequest>) -> Result<Response<ExplainResponse>, Status> {
-        let served = caller_of(&request)?.authorizer().kinds();
-        Ok(Response::new(handlers::explain(request.get_ref(), &served)?))
+        let identity = caller_of(&request)?;
+        let explained = handlers::explain(request.get_ref(), &identity.authorizer().kinds())?;
+        let room = self.registry.room_of_caller(identity, explained.encoded_len())?;
+        Ok(with_room(explained, room))
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<Item>, Status> {
@@ -372,33 +377,37 @@ impl Resources for ResourcesService {
         let change = request.get_ref();
         if let Some(ops) = change.resource.as_ref().and_then(review_of) {
             let identity = caller_of(&request)?.clone();
-            return Ok(Response::new(
-                self.answer_review(&identity, ops, request.into_inner()).await?,
-            ));
+            let item = self.answer_review(&identity, ops, request.into_inner()).await?;
+            let room = self.registry.room_of_caller(&identity, item.encoded_len())?;
+            return Ok(with_room(item, room));
         }
         let (resource, manager) = (change.resource.as_ref(), &change.field_manager);
         let permit = self.permit_of_change(&request, Verb::Create, resource, manager).await?;
-        Ok(Response::new(self.create_item(&permit, request.into_inner()).await?))
+        let item = self.create_item(&permit, request.into_inner()).await?;
+        Ok(self.single(&permit, item)?)
     }
 
     async fn update(&self, request: Request<UpdateRequest>) -> Result<Response<Item>, Status> {
         let change = request.get_ref();
         let (resource, manager) = (change.resource.as_ref(), &change.field_manager);
         let permit = self.permit_of_change(&request, Verb::Update, resource, manager).await?;
-        Ok(Response::new(self.update_item(&permit, request.into_inner()).await?))
+        let item = self.update_item(&permit, request.into_inner()).await?;
+        Ok(self.single(&permit, item)?)
     }
 
     async fn patch(&self, request: Request<PatchRequest>) -> Result<Response<Item>, Status> {
         let change = request.get_ref();
         let (resource, manager) = (change.resource.as_ref(), &change.field_manager);
         let permit = self.permit_of_change(&request, Verb::Patch, resource, manager).await?;
-        Ok(Response::new(self.patch_item(&permit, request.into_inner()).await?))
+        let item = self.patch_item(&permit, request.into_inner()).await?;
+        Ok(self.single(&permit, item)?)
     }
 
     async fn delete(&self, request: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
         let resource = request.get_ref().resource.as_ref();
         let permit = self.permit(&request, Verb::Delete, resource, "").await?;
-        Ok(Response::new(self.delete_item(&permit, request.into_inner()).await?))
+        let item = self.delete_item(&permit, request.into_inner()).await?;
+        Ok(self.single(&permit, item)?)
     }
 
     type LogsStream = BoxStream<'static, Result<LogsChunk, Status>>;

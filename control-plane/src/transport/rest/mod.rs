@@ -248,7 +248,8 @@ impl RestService {
         let form = self.form(asked, AnswerOf::Events)?;
         let format = form.accepted.format;
         let options = WatchOptions::parse(&asked.query)?;
-        let selection = list_request(asked, ListOptions::selectors(&asked.query))?.selection;
+        let (kind, wanted) = (asked.permit.request().kind(), ListOptions::selectors(&asked.query));
+        let selection = Selection::parse_for_watch(kind, &wanted.label_selector, &wanted.field_selector)?;
         let pieces = watch::pieces(&self.registry, &asked.permit, selection, &options, form).await?;
         Ok(answer::events(format, pieces))
     }

@@ -15,6 +15,7 @@ use trireme_proto::{
     },
     v1::ResourceRef,
 };
+use trireme_store::flow_control::attach_reservation_http;
 
 use super::{
     Asked, RestService,
@@ -145,7 +146,11 @@ impl RestService {
         let answer = answer_review(identity, namespace, review, &self.tokens, now).await?;
         let format = Accepted::negotiate_whole(&text(&parts.headers, header::ACCEPT))?;
         let bytes = review_bytes(&*answer, format)?;
+        let room = self.registry.room_of_caller(identity, bytes.len())?;
         let mut response = ResponseOptions::of(parts, query).whole(StatusCode::CREATED, format, bytes)?;
+        if let Some(room) = room {
+            attach_reservation_http(&mut response, room);
+        }
         warn(&mut response, &warnings);
         Ok(response)
     }
@@ -159,7 +164,11 @@ impl RestService {
         let token = self.tokens.create_for(&asked.permit, request).await?;
         let format = Accepted::of_failure(&text(&asked.parts.headers, header::ACCEPT));
         let bytes = review_bytes(&token, format)?;
+        let room = self.registry.room(&asked.permit, bytes.len())?;
         let mut response = asked.response_options.whole(StatusCode::CREATED, format, bytes)?;
+        if let Some(room) = room {
+            attach_reservation_http(&mut response, room);
+        }
         warn(&mut response, &[document.warnings, warnings].concat());
         Ok(response)
     }

@@ -302,21 +302,24 @@ async fn the_body_of_a_stranger_is_limited_and_arrives_in_time() {
         *request.uri_mut() = http::Uri::from_static("/grpc.health.v1.Health/Check");
         request
     };
+    // The limit of all strangers is smaller than one request here. The first request of an address has room anyway.
     let bounds = Bounds {
         message: SHORT,
+        port_bytes: crate::limits::STRANGER_HEAD_BYTES,
         ..Bounds::default()
     };
     let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
     let stranger = channel(&server.client(None)).await;
     assert_eq!(status_of(&stranger, check()).await, Code::DeadlineExceeded);
-    // The limit of all strangers is smaller than one request here.
     let bounds = Bounds {
         port_bytes: crate::limits::STRANGER_HEAD_BYTES,
         ..Bounds::default()
     };
     let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
     let stranger = channel(&server.client(None)).await;
-    assert_eq!(status_of(&stranger, check()).await, Code::ResourceExhausted);
+    let calls = (0..=crate::limits::ADDRESS_UNFINISHED_REQUESTS).map(|_| status_of(&stranger, check()));
+    let mut calls: stream::FuturesUnordered<_> = calls.collect();
+    assert_eq!(calls.next().await, Some(Code::ResourceExhausted));
     served(&server.admin()).await;
 }
 

@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use tonic::Response;
 use trireme_proto::v1::{HistoryRequest, HistoryResponse, ObjectVersion, View, watch_event::Type};
-use trireme_store::flow_control::attach_reservation;
 
-use super::item::ItemFormat;
+use super::{item::ItemFormat, with_room};
 use crate::{
     auth::RequestPermit,
     registry::{ObjectWrite, Registry},
@@ -36,12 +35,9 @@ pub(super) async fn read(
         });
     }
     let room = registry.room(permit, versions.iter().map(|version| version.object.len()).sum())?;
-    let mut response = Response::new(HistoryResponse {
+    let response = HistoryResponse {
         versions,
         next_revision: page.next_revision,
-    });
-    if let Some(room) = room {
-        attach_reservation(&mut response, room);
-    }
-    Ok(response)
+    };
+    Ok(with_room(response, room))
 }

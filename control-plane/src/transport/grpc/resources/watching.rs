@@ -39,7 +39,7 @@ pub(super) async fn watch(
     let wanted = registry::WatchRequest {
         namespace: info.key().namespace.clone(),
         name: info.key().name.clone(),
-        selection: Selection::parse(info.kind(), &request.label_selector, &request.field_selector)?,
+        selection: Selection::parse_for_watch(info.kind(), &request.label_selector, &request.field_selector)?,
         start: request.resource_version,
         bookmarks: request.allow_bookmarks,
     };

@@ -46,7 +46,10 @@ impl RestService {
         } else {
             RequestPermit::authorize_at(&raw, revision).await?
         };
-        let target = ProxyTarget::find(&self.registry, permit.request()).await?;
+        let mut target = ProxyTarget::find(&self.registry, permit.request()).await?;
+        if let ProxyTarget::Pod(pod, _) = &mut target {
+            pod.count_for(identity);
+        }
         let is_upgrade = headers::upgrade(&parts.headers).is_some();
         // Relative links of a page need a path that ends with a slash.
         if path.rest.is_empty() && !is_upgrade && matches!(parts.method, Method::GET | Method::HEAD) {

@@ -1,5 +1,7 @@
 //! Connects a client to a command or an attached container.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
 use serde::Deserialize;
@@ -8,24 +10,19 @@ use tokio::{
     sync::{mpsc, watch},
     time::timeout,
 };
-use tokio_tungstenite::{
-    WebSocketStream,
-    tungstenite::{
-        Message,
-        protocol::{Role, WebSocketConfig},
-    },
-};
+use tokio_tungstenite::tungstenite::Message;
 use trireme_proto::v1::{StandardStreams, StreamChannel, StreamData, StreamFrame, TerminalSize, stream_frame::Frame};
 use trireme_spdy::{Frame as SpdyFrame, FrameReader, write_frames};
 
 use super::{
     channels::{self, ChannelProtocol, ClientMessage, goodbye},
     outcome,
+    socket::websocket,
 };
-use crate::{auth::Slot, limits, nodes::NodeStream};
+use crate::{auth::Budget, limits, nodes::NodeStream};
 
-/// Size of a WebSocket's buffers, in bytes.
-const BUFFER_BYTES: usize = 32 << 10;
+/// Maximum number of terminal sizes in one message. Further ones are ignored.
+const SIZES_MAX: usize = 256;
 
 /// Version of `exec` and `attach` over SPDY.
 #[derive(Debug, Clone, Copy)]
@@ -61,19 +58,6 @@ struct Size {
     height: u16,
 }
 
-/// Accepts a WebSocket on a connection whose request was answered.
-pub(super) async fn websocket<C: AsyncRead + AsyncWrite + Unpin>(
-    connection: C,
-    message_max_bytes: usize,
-) -> WebSocketStream<C> {
-    let config = WebSocketConfig::default()
-        .read_buffer_size(BUFFER_BYTES)
-        .write_buffer_size(BUFFER_BYTES)
-        .max_message_size(Some(message_max_bytes))
-        .max_frame_size(Some(message_max_bytes));
-    WebSocketStream::from_raw_socket(connection, Role::Server, Some(config)).await
-}
-
 /// Wraps data for the node, in pieces that fit into its messages.
 pub(super) fn pieces(channel: StreamChannel, mut data: Bytes) -> impl Iterator<Item = StreamFrame> {
     std::iter::from_fn(move || {
@@ -93,7 +77,7 @@ pub(super) fn framed(frame: Frame) -> StreamFrame {
 /// Returns the frames for the sizes in a piece of JSON. Clients send each size whole.
 fn sizes(json: &[u8]) -> impl Iterator<Item = StreamFrame> {
     let all = serde_json::Deserializer::from_slice(json).into_iter::<Size>();
-    all.map_while(Result::ok).map(|size| {
+    all.map_while(Result::ok).take(SIZES_MAX).map(|size| {
         framed(Frame::Resize(TerminalSize {
             width: size.width.into(),
             height: size.height.into(),
@@ -130,19 +114,14 @@ fn to_client(frame: &Frame, protocol: ChannelProtocol) -> Option<Message> {
     }
 }
 
-/// Serves a WebSocket client until the command has ended or the client has gone. With `large_input`, it can send large messages.
+/// Serves a WebSocket client until the command has ended or the client has gone.
 pub(super) async fn over_websocket(
     connection: impl AsyncRead + AsyncWrite + Unpin + Send,
     protocol: ChannelProtocol,
     node: NodeStream,
-    large_input: Option<Slot>,
+    budget: Arc<Budget>,
 ) {
-    let message_max_bytes = if large_input.is_some() {
-        limits::WEBSOCKET_INPUT_MAX_BYTES
-    } else {
-        limits::WEBSOCKET_MESSAGE_MAX_BYTES
-    };
-    let (mut sink, mut messages) = websocket(connection, message_max_bytes).await.split();
+    let (mut sink, mut messages) = websocket(connection, limits::WEBSOCKET_INPUT_MAX_BYTES, budget).await;
     let NodeStream { sender, mut frames } = node;
     let output = async {
         // Some clients wait for a first message.
@@ -156,7 +135,7 @@ pub(super) async fn over_websocket(
     };
     let input = async {
         // Continue after the command has ended: unread data would destroy the end of the output on its way.
-        while let Some(Ok(message)) = messages.next().await {
+        while let Some(message) = messages.receive().await {
             for frame in protocol.decode(message).map(to_node).unwrap_or_default() {
                 let _ = sender.send(frame).await;
             }
@@ -324,6 +303,7 @@ mod tests {
         let size = |width, height| framed(Frame::Resize(TerminalSize { width, height }));
         let json = b"{\"Width\":80,\"Height\":24}\n{\"Width\":100,\"Height\":30}\nrest";
         assert_eq!(sizes(json).collect::<Vec<_>>(), [size(80, 24), size(100, 30)]);
+        assert_eq!(sizes(&b"[1,1]".repeat(SIZES_MAX + 1)).count(), SIZES_MAX);
     }
 
     #[test]

@@ -1,15 +1,14 @@
 //! Sends a log as messages of a WebSocket.
 
+use std::sync::Arc;
+
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::{SinkExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_tungstenite::tungstenite::Message;
 
-use super::{
-    channels::goodbye,
-    command::{until_closed, websocket},
-};
-use crate::{limits::WEBSOCKET_MESSAGE_MAX_BYTES, transport::rest::logs::LogPieces};
+use super::{channels::goodbye, command::until_closed, socket::websocket};
+use crate::{auth::Budget, limits::WEBSOCKET_MESSAGE_MAX_BYTES, transport::rest::logs::LogPieces};
 
 /// A subprotocol without channels.
 #[derive(Debug, Clone, Copy)]
@@ -42,8 +41,9 @@ pub(super) async fn over_websocket(
     connection: impl AsyncRead + AsyncWrite + Unpin + Send,
     protocol: LogProtocol,
     mut pieces: LogPieces,
+    budget: Arc<Budget>,
 ) {
-    let (mut sink, mut messages) = websocket(connection, WEBSOCKET_MESSAGE_MAX_BYTES).await.split();
+    let (mut sink, mut messages) = websocket(connection, WEBSOCKET_MESSAGE_MAX_BYTES, budget).await;
     let output = async {
         // As in Kubernetes, an empty message says that the log begins.
         sink.send(protocol.encode(bytes::Bytes::new())).await?;
@@ -54,6 +54,6 @@ pub(super) async fn over_websocket(
         }
         sink.send(goodbye()).await
     };
-    let input = async { while let Some(Ok(_)) = messages.next().await {} };
+    let input = async { while messages.receive().await.is_some() {} };
     until_closed(output, input).await;
 }

@@ -10,6 +10,7 @@ mod command;
 mod log;
 mod outcome;
 mod ports;
+mod socket;
 mod upgrade;
 
 use std::sync::{Arc, LazyLock};
@@ -27,9 +28,9 @@ use self::{
 };
 use super::{Asked, RestService, logs::LogPieces, query::Query};
 use crate::{
-    auth::{CallerBudgets, PermissionEnd, RawRequest, RequestPermit, Subresource, Verb},
+    auth::{Budget, CallerBudgets, PermissionEnd, RawRequest, RequestPermit, Subresource, Verb},
     handlers::{PodOnNode, PodPorts, review_connection},
-    limits::WEBSOCKET_LARGE_INPUTS_MAX,
+    limits::{BODY_RETRY, TENANT_STREAMS_MAX, TENANT_WEBSOCKET_BYTES, UNFINISHED_SHARES},
     status::ApiError,
     transport::handover::{Handover, Taken},
 };
@@ -37,8 +38,13 @@ use crate::{
 /// Protocol of port-forward over SPDY.
 const PORT_FORWARD: &str = "portforward.k8s.io";
 
-/// Counts the commands that can get large WebSocket messages, by the namespace of their pod.
-static LARGE_INPUTS: LazyLock<CallerBudgets> = LazyLock::new(|| CallerBudgets::new(WEBSOCKET_LARGE_INPUTS_MAX, None));
+/// Counts the connections that were taken over.
+static CONNECTIONS: LazyLock<CallerBudgets> =
+    LazyLock::new(|| CallerBudgets::new(TENANT_STREAMS_MAX, Some(UNFINISHED_SHARES * TENANT_STREAMS_MAX)));
+
+/// Counts the bytes of large WebSocket messages.
+static MESSAGES: LazyLock<CallerBudgets> =
+    LazyLock::new(|| CallerBudgets::new(TENANT_WEBSOCKET_BYTES, Some(UNFINISHED_SHARES * TENANT_WEBSOCKET_BYTES)));
 
 impl RestService {
     /// Opens a stream into a pod, and takes over the connection for it.
@@ -62,7 +68,7 @@ impl RestService {
                 let port = asked.query.get("ports").parse().unwrap_or_default();
                 review_connection(&self.registry, &asked.permit, &Action::Port(PortAction { port })).await?;
                 let ports = PodPorts {
-                    pod,
+                    pod: pod.without_spec(),
                     nodes: self.nodes.clone(),
                     environment: self.environment().clone(),
                 };
@@ -88,10 +94,9 @@ impl RestService {
                 let protocol = ChannelProtocol::of(chosen);
                 let node = pod.open(&*self.nodes, self.environment(), action).await?;
                 let node = node.until(end.clone());
-                let large_inputs = LARGE_INPUTS.of(&asked.permit.request().key().namespace);
-                let large_input = large_inputs.slot().filter(|_| standard_streams(&asked.query).stdin);
+                let budget = message_budget(asked);
                 take_over(asked, offer, chosen, end, move |connection| {
-                    command::over_websocket(connection, protocol, node, large_input)
+                    command::over_websocket(connection, protocol, node, budget)
                 })
             }
             Offer::Spdy { protocols } => {
@@ -113,15 +118,16 @@ fn forward_ports(asked: &Asked<'_>, offer: &Offer, ports: PodPorts, end: Permiss
     match offer {
         Offer::WebSocket { protocols, .. } => {
             let chosen = choose(protocols, ChannelProtocol::NAMES_FOR_PORTS)?;
+            let budget = message_budget(asked);
             if chosen == Some(PORTS_OVER_SPDY) {
                 return take_over(asked, offer, chosen, end, move |connection| {
-                    ports::over_tunnel(connection, ports)
+                    ports::over_tunnel(connection, ports, budget)
                 });
             }
             let protocol = ChannelProtocol::of(chosen);
             let wanted = ports::parse(asked.query.all("ports"))?;
             take_over(asked, offer, chosen, end, move |connection| {
-                ports::over_websocket(connection, protocol, ports, wanted)
+                ports::over_websocket(connection, protocol, ports, wanted, budget)
             })
         }
         Offer::Spdy { protocols } => {
@@ -149,9 +155,14 @@ pub(super) fn send_log(
     let (Offer::WebSocket { protocols, .. } | Offer::Spdy { protocols }) = offer;
     let chosen = choose(protocols, LogProtocol::NAMES)?;
     let protocol = LogProtocol::of(chosen);
+    let budget = message_budget(asked);
     take_over(asked, offer, chosen, end, move |connection| {
-        log::over_websocket(connection, protocol, pieces)
+        log::over_websocket(connection, protocol, pieces, budget)
     })
+}
+
+fn message_budget(asked: &Asked<'_>) -> Arc<Budget> {
+    MESSAGES.of_tenant(asked.permit.identity())
 }
 
 /// Answers that the protocol changes, and serves the session afterwards.
@@ -169,9 +180,16 @@ where
     let (Some(upgrade), Some(handover)) = (extensions.get::<OnUpgrade>(), extensions.get::<Handover>()) else {
         return Err(ApiError::bad_request("streams into pods need HTTP/1.1"));
     };
+    let Some(slot) = CONNECTIONS.of_tenant(asked.permit.identity()).slot() else {
+        let message = "too many requests: too many connections into pods are open; close some";
+        return Err(ApiError::too_many_requests(message, BODY_RETRY));
+    };
     let mut response = Response::new(Body::empty());
     offer.accept(protocol, &mut response);
-    handover.serve(upgrade.clone(), end, session);
+    handover.serve(upgrade.clone(), end, move |connection| async move {
+        session(connection).await;
+        drop(slot);
+    });
     Ok(response)
 }
 

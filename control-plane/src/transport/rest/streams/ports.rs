@@ -18,9 +18,10 @@ use trireme_spdy::{Frame as SpdyFrame, FrameReader, write_frames};
 
 use super::{
     channels::{ChannelProtocol, ClientMessage, goodbye},
-    command::{framed, pieces, until_closed, websocket},
+    command::{framed, pieces, until_closed},
+    socket::websocket,
 };
-use crate::{handlers::PodPorts, limits, nodes::NodeStream, status::ApiError};
+use crate::{auth::Budget, handlers::PodPorts, limits, nodes::NodeStream, status::ApiError};
 
 /// Buffer between a WebSocket and the SPDY connection in its messages, in bytes.
 const TUNNEL_BYTES: usize = 64 << 10;
@@ -279,8 +280,12 @@ async fn serve_streams<R: AsyncRead + Unpin>(
 }
 
 /// Serves a client whose WebSocket messages carry a SPDY connection.
-pub(super) async fn over_tunnel(connection: impl AsyncRead + AsyncWrite + Unpin + Send, ports: Arc<PodPorts>) {
-    let (mut sink, mut messages) = websocket(connection, limits::WEBSOCKET_MESSAGE_MAX_BYTES).await.split();
+pub(super) async fn over_tunnel(
+    connection: impl AsyncRead + AsyncWrite + Unpin + Send,
+    ports: Arc<PodPorts>,
+    budget: Arc<Budget>,
+) {
+    let (mut sink, mut messages) = websocket(connection, limits::WEBSOCKET_MESSAGE_MAX_BYTES, budget).await;
     let (near, far) = tokio::io::duplex(TUNNEL_BYTES);
     let (mut from_session, mut to_session) = tokio::io::split(far);
     let output = async {
@@ -294,7 +299,7 @@ pub(super) async fn over_tunnel(connection: impl AsyncRead + AsyncWrite + Unpin 
         }
     };
     let input = async {
-        while let Some(Ok(message)) = messages.next().await {
+        while let Some(message) = messages.receive().await {
             if let Message::Binary(data) = message
                 && to_session.write_all(&data).await.is_err()
             {
@@ -315,8 +320,9 @@ pub(super) async fn over_websocket(
     protocol: ChannelProtocol,
     ports: Arc<PodPorts>,
     wanted: Vec<u16>,
+    budget: Arc<Budget>,
 ) {
-    let (mut sink, mut messages) = websocket(connection, limits::WEBSOCKET_MESSAGE_MAX_BYTES).await.split();
+    let (mut sink, mut messages) = websocket(connection, limits::WEBSOCKET_MESSAGE_MAX_BYTES, budget).await;
     let (outputs, mut queue) = mpsc::channel(limits::STREAM_FRAMES_IN_FLIGHT);
     let (mut connections, mut inputs) = (JoinSet::new(), Vec::new());
     for (port, data) in wanted.into_iter().zip((0..).step_by(2)) {
@@ -343,12 +349,15 @@ pub(super) async fn over_websocket(
         sink.send(goodbye()).await
     };
     let input = async {
-        while let Some(Ok(message)) = messages.next().await {
+        while let Some(message) = messages.receive().await {
             if let Some(ClientMessage::Data(channel, data)) = protocol.decode(message)
                 && channel % 2 == 0
                 && let Some(input) = inputs.get(usize::from(channel / 2))
             {
-                let _ = input.send(Input::Data(data)).await;
+                // Copies, because a waiting part would hold the whole message.
+                for piece in data.chunks(limits::STREAM_PIECE_MAX_BYTES) {
+                    let _ = input.send(Input::Data(Bytes::copy_from_slice(piece))).await;
+                }
             }
         }
     };

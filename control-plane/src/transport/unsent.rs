@@ -1,0 +1,176 @@
+//! Counts the responses that wait in an HTTP/2 connection for their client (invariant I9).
+//!
+//! A client that keeps its windows closed can make each stream hold a response. Large responses have reservations of their own, but
+//! many small ones would fill the memory, too. HTTP/2 drops a body before it has sent the data, so the data itself holds the slot.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::{HeaderValue, Response};
+use hyper::body::{Body as _, Frame, SizeHint};
+use tokio_util::sync::CancellationToken;
+
+use super::body::BodySender;
+use crate::{
+    auth::{Budget, Slot},
+    limits,
+};
+
+/// Unsent responses of one connection.
+#[derive(Debug, Clone)]
+pub(super) struct UnsentResponses {
+    /// Room that the connection has whatever others do.
+    own: Arc<Budget>,
+    /// Limit of the caller, if the connection has identified it.
+    caller: Option<Arc<Budget>>,
+    /// Closes the connection.
+    stalled: CancellationToken,
+}
+
+impl UnsentResponses {
+    pub(super) fn new(caller: Option<Arc<Budget>>, stalled: CancellationToken) -> Self {
+        let own = Budget::new(limits::CONNECTION_UNSENT_RESPONSES);
+        Self { own, caller, stalled }
+    }
+
+    /// Counts a response. Closes the connection if the caller has too many, because a refusal would be one more.
+    pub(super) fn count(self, response: Response<Body>, sender: Option<&BodySender>) -> Response<Body> {
+        let caller = || self.caller.or_else(|| sender.map(BodySender::budget));
+        let slot = self
+            .own
+            .slot()
+            .or_else(|| caller()?.slot_of(limits::UNSENT_RESPONSE_BYTES));
+        let Some(slot) = slot else {
+            self.stalled.cancel();
+            return response;
+        };
+        held_until_sent(response, slot)
+    }
+}
+
+/// Keeps `slot` until the response is sent, or until its body waits for more data. A stream has limits of its own.
+fn held_until_sent(mut response: Response<Body>, slot: Slot) -> Response<Body> {
+    let slot = Arc::new(slot);
+    if !response.body().is_end_stream() {
+        let slot = Some(slot);
+        return response.map(|body| Body::new(UnsentBody { body, slot }));
+    }
+    if let Some(value) = response.headers_mut().values_mut().next()
+        && let Ok(mut holding) = HeaderValue::from_maybe_shared(holding(value.clone(), slot))
+    {
+        // The table of HPACK would keep any other value.
+        holding.set_sensitive(true);
+        *value = holding;
+    }
+    response
+}
+
+/// Returns bytes that keep a slot.
+fn holding(data: impl AsRef<[u8]> + Send + 'static, slot: Arc<Slot>) -> Bytes {
+    struct Owner<T> {
+        data: T,
+        _slot: Arc<Slot>,
+    }
+    impl<T: AsRef<[u8]>> AsRef<[u8]> for Owner<T> {
+        fn as_ref(&self) -> &[u8] {
+            self.data.as_ref()
+        }
+    }
+    Bytes::from_owner(Owner { data, _slot: slot })
+}
+
+struct UnsentBody {
+    body: Body,
+    /// `None` once the body had to wait.
+    slot: Option<Arc<Slot>>,
+}
+
+impl hyper::body::Body for UnsentBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(context);
+        match (polled, &self.slot) {
+            (Poll::Ready(Some(Ok(frame))), Some(slot)) => {
+                Poll::Ready(Some(Ok(frame.map_data(|data| holding(data, Arc::clone(slot))))))
+            }
+            (polled, _) => {
+                self.slot = None;
+                polled
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{FutureExt, stream};
+    use http::header::CONTENT_TYPE;
+    use http_body_util::BodyExt;
+
+    use super::*;
+
+    fn counted(body: Body) -> (Arc<Budget>, Response<Body>) {
+        let budget = Budget::new(1);
+        let response = Response::builder().header(CONTENT_TYPE, "text/plain").body(body);
+        let response = held_until_sent(response.expect("a response"), budget.slot().expect("room"));
+        (budget, response)
+    }
+
+    #[test]
+    fn a_caller_with_too_many_unsent_responses_loses_its_connection() {
+        let stalled = CancellationToken::new();
+        let connection = UnsentResponses::new(Some(Budget::new(limits::UNSENT_RESPONSE_BYTES)), stalled.clone());
+        let respond = |_| connection.clone().count(Response::new(Body::from("ok")), None);
+        let _unsent: Vec<_> = (0..=limits::CONNECTION_UNSENT_RESPONSES).map(respond).collect();
+        assert!(!stalled.is_cancelled());
+        drop(respond(0));
+        assert!(stalled.is_cancelled());
+    }
+
+    #[tokio::test]
+    async fn data_counts_after_its_body_is_dropped() {
+        let (budget, response) = counted(Body::from("ok"));
+        let frame = response.into_body().frame().await;
+        assert!(budget.slot().is_none());
+        drop(frame);
+        assert!(budget.slot().is_some());
+    }
+
+    #[test]
+    fn a_response_without_a_body_counts_until_its_headers_are_dropped() {
+        let (budget, response) = counted(Body::empty());
+        let (head, body) = response.into_parts();
+        drop(body);
+        assert_eq!(head.headers[CONTENT_TYPE], "text/plain");
+        assert!(budget.slot().is_none());
+        drop(head);
+        assert!(budget.slot().is_some());
+    }
+
+    #[test]
+    fn a_stream_that_waits_does_not_count() {
+        let (budget, response) = counted(Body::from_stream(stream::pending::<Result<Bytes, axum::Error>>()));
+        let mut body = response.into_body();
+        assert!(budget.slot().is_none());
+        assert!(body.frame().now_or_never().is_none());
+        assert!(budget.slot().is_some());
+    }
+}
