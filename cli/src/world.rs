@@ -1,9 +1,10 @@
 //! Reads objects of the cluster into a [`World`], the form in which the control plane's pure functions take them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Result;
-use trireme_logic::kind::Kind;
+use trireme_logic::kind::{Kind, KindInfo};
 use trireme_logic::network::settings;
 use trireme_logic::object::{KindOps, Object as AnyObject, OpsOf};
 use trireme_logic::scheduler::profile;
@@ -26,6 +27,8 @@ const REVISION: i64 = 1;
 pub(crate) struct WorldReader {
     resources: Resources,
     pub(crate) world: World,
+    /// Resource and namespace of each optional read; true if it was allowed.
+    reads: BTreeMap<(&'static str, String), bool>,
 }
 
 /// Selects by one field.
@@ -50,6 +53,7 @@ impl WorldReader {
         Self {
             resources,
             world: World::new(),
+            reads: BTreeMap::new(),
         }
     }
 
@@ -66,7 +70,20 @@ impl WorldReader {
     /// Like [`WorldReader::read`], but only warns if the user may not read the objects.
     pub(crate) async fn read_if_allowed<K: Kind>(&mut self, namespace: &str, selection: &Selection) -> Result<()> {
         let outcome = self.read::<K>(namespace, selection).await;
-        unless_forbidden(outcome, K::INFO.plural)
+        let plural = K::INFO.plural;
+        self.reads.insert((plural, namespace.to_owned()), outcome.is_ok());
+        if K::INFO.namespaced && namespace.is_empty() {
+            return unless_forbidden(outcome, &format!("the {plural} of all namespaces"));
+        }
+        unless_forbidden(outcome, plural)
+    }
+
+    /// Returns true if [`WorldReader::read_if_allowed`] could read a kind in a namespace, or in all if it is empty. For a
+    /// namespace that it did not try, each refusal of the kind counts.
+    pub(crate) fn may_list(&self, info: &KindInfo, namespace: &str) -> bool {
+        let tried = self.reads.get(&(info.plural, namespace.to_owned())).copied();
+        let mut reads = self.reads.iter();
+        tried.unwrap_or_else(|| reads.all(|((plural, _), is_allowed)| *is_allowed || *plural != info.plural))
     }
 
     /// Adds all that the scheduler looks at: nodes, the pods of all namespaces, and what these refer to.

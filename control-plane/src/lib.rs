@@ -69,7 +69,7 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub use auth::AuthenticationConfig;
 pub use handlers::{DOWN_UNTIL_VARIABLE, DrillRefusal, check_drill};
 pub use leader::LeaderSettings;
-pub use page::{ConnectionExplainer, ConnectionOutcome, ConnectionPath, PathEndpoint};
+pub use page::{ConnectionExplainer, ConnectionOutcome, ConnectionPath, MayList, PathEndpoint};
 pub use pki::TokenWebhookConfig;
 pub use recent_log::RecentLog;
 pub use server::{EtcdListen, ServerConfig, ServerError, Start, run as run_server};

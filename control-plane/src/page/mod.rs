@@ -25,7 +25,7 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 
 use self::turns::FairQueue;
-pub use self::why::{ConnectionExplainer, ConnectionOutcome, ConnectionPath, PathEndpoint};
+pub use self::why::{ConnectionExplainer, ConnectionOutcome, ConnectionPath, MayList, PathEndpoint};
 pub(crate) use self::{frames::StreamQuery, why::ConnectionQuery};
 use crate::{
     auth::{Viewer, tenant_of},

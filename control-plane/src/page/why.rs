@@ -69,9 +69,12 @@ const OF_NETWORK: [&KindInfo; 6] = [
     &NetworkPolicy::INFO,
 ];
 
+/// Returns true if the caller may list a kind in a namespace, or in all if it is empty.
+pub type MayList<'a> = &'a dyn Fn(&KindInfo, &str) -> bool;
+
 /// Follows a connection from a pod to a target, or tells why the text is no target. It needs the agent's rules, which this crate
 /// does not have.
-pub type ConnectionExplainer = fn(&World, &Pod, Option<&str>) -> Result<ConnectionPath, String>;
+pub type ConnectionExplainer = fn(&World, MayList<'_>, &Pod, Option<&str>) -> Result<ConnectionPath, String>;
 
 /// The way of a connection, with its end.
 #[derive(Debug, Default)]
@@ -98,8 +101,8 @@ pub struct PathEndpoint {
     pub node: String,
     /// The policies that allow or block the connection.
     pub policies: String,
-    /// True if no policy blocks it.
-    pub is_allowed: bool,
+    /// True if no policy blocks it; `None` if that depends on objects that the caller may not list.
+    pub is_allowed: Option<bool>,
 }
 
 /// Outcome of a connection.
@@ -112,7 +115,7 @@ pub enum ConnectionOutcome {
     Partly,
     /// It reaches none.
     Stopped,
-    /// There is no target, or the cluster's objects do not decide.
+    /// There is no target, or the objects that the caller may list do not decide.
     #[default]
     Unknown,
 }
@@ -153,9 +156,13 @@ impl PageService {
             let mut visible = VisibleWorld::new(&own, &world);
             visible.add(object.clone());
             visible.read(&OF_NETWORK, "", |_| true);
+            // A viewer can have rights in the pod's namespace without the right to know that namespace.
+            visible.read(&OF_NETWORK, &object.metadata().namespace, |_| true);
             visible.read_setting(settings::NAME);
-            let mut path = explainer(&visible.world, pod, target.as_deref())?;
-            path.endpoints.sort_by_key(|endpoint| endpoint.is_allowed);
+            let may_list = |info: &KindInfo, namespace: &str| own.may_list(info, namespace);
+            let mut path = explainer(&visible.world, &may_list, pod, target.as_deref())?;
+            path.endpoints
+                .sort_by_key(|endpoint| endpoint.is_allowed != Some(false));
             path.endpoints.truncate(MAP_MEMBERS_MAX);
             let steps = path
                 .steps

@@ -7,9 +7,9 @@ use std::net::IpAddr;
 
 use anyhow::Result;
 use clap::Args;
-use trireme_control_plane::ConnectionPath;
+use trireme_control_plane::{ConnectionPath, MayList};
 use trireme_logic::facts::endpoint_slices::SERVICE_NAME;
-use trireme_logic::kind::metadata_of;
+use trireme_logic::kind::{Kind, KindInfo, metadata_of};
 use trireme_logic::network::settings;
 use trireme_logic::object::ObjectKey;
 use trireme_logic::world::World;
@@ -114,21 +114,31 @@ pub(super) async fn run(args: &NetworkArgs, session: &Session) -> Result<()> {
     reader.read_if_allowed::<Node>("", &all).await?;
     reader.read_if_allowed::<Namespace>("", &all).await?;
     reader.read_if_allowed::<Service>("", &all).await?;
-    reader.read_if_allowed::<NetworkPolicy>("", &all).await?;
+    if !reader.may_list(&Service::INFO, "") {
+        reader.read_if_allowed::<Service>(namespace, &all).await?;
+    }
     if let Some(target) = &target {
         read_other_end(&mut reader, namespace, target).await?;
     }
-    print(&render(&explain(&reader.world, &source, target.as_ref())))
+    let namespace_of = |pod: &Pod| metadata_of(pod).namespace.clone();
+    let namespaces: BTreeSet<String> = reader.world.list::<Pod>("").map(namespace_of).collect();
+    // Only the policies in the namespaces of the two ends decide.
+    for name in &namespaces {
+        reader.read_if_allowed::<NetworkPolicy>(name, &all).await?;
+    }
+    let may_list = |info: &KindInfo, namespace: &str| reader.may_list(info, namespace);
+    print(&render(&explain(&reader.world, &may_list, &source, target.as_ref())))
 }
 
 /// Explains a connection for a server's web page.
 pub(in crate::command) fn explain_connection(
     world: &World,
+    may_list: MayList<'_>,
     pod: &Pod,
     target: Option<&str>,
 ) -> Result<ConnectionPath, String> {
     let parse = |text: &str| Target::parse(text).map_err(|_| format!("{text:?} is not a target; {TARGET_HELP}"));
-    Ok(explain(world, pod, target.map(parse).transpose()?.as_ref()))
+    Ok(explain(world, may_list, pod, target.map(parse).transpose()?.as_ref()))
 }
 
 /// Reads the endpoints and pods that a target can lead to.
@@ -141,6 +151,9 @@ async fn read_other_end(reader: &mut WorldReader, namespace: &str, target: &Targ
         Host::Address(address) => {
             let pod = by_field("status.podIP", &address.to_string());
             reader.read_if_allowed::<Pod>("", &pod).await?;
+            if !reader.may_list(&Pod::INFO, "") {
+                reader.read_if_allowed::<Pod>(namespace, &pod).await?;
+            }
         }
         Host::Name(_) => {}
     }

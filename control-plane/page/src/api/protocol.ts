@@ -284,9 +284,9 @@ export const CONNECTION_PATH = '/ui/api/connection';
 export interface Connection {
   /** The way, in order. Names are `From`, `To`, `Name`, `Service`, `Services`, `Incoming` and `Outgoing`. */
   steps: { name: string; text: string }[];
-  /** At most 100, blocked ones first. `pod` is `NAMESPACE/NAME`, or `-`. */
-  endpoints: { address: string; pod: string; node: string; policies: string; isAllowed: boolean }[];
-  /** `unknown`: there is no target, or it is outside of the cluster. */
+  /** At most 100, blocked ones first. `pod` is `NAMESPACE/NAME`, or `-`. `isAllowed` is null if it is unknown. */
+  endpoints: { address: string; pod: string; node: string; policies: string; isAllowed: boolean | null }[];
+  /** `unknown`: there is no target, it is outside of the cluster, or objects decide that the caller may not list. */
   outcome: 'open' | 'partly' | 'stopped' | 'unknown';
   /** The outcome as a sentence: `blocked by network policies: shop/deny-all`. */
   result: string;

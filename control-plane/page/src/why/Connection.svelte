@@ -19,9 +19,11 @@
     stopped: { title: 'Stopped', tone: 'bad' },
     unknown: { title: 'Result', tone: 'idle' },
   } as const;
-  /** Replaces the outcome if the caller may not list all of `DECISIVE`, which can turn it into its opposite. */
-  const UNCERTAIN = { title: 'As far as you may see', tone: 'idle' } as const;
-  const DECISIVE = ['networkpolicies', 'pods', 'services'];
+  const VERDICTS = {
+    true: { text: 'Allowed', tone: 'good' },
+    false: { text: 'Blocked', tone: 'bad' },
+    null: { text: 'Unknown', tone: 'idle' },
+  } as const;
 
   let { target }: { target: Target } = $props();
   const asked = $derived(router.query.get('to') ?? '');
@@ -44,9 +46,9 @@
     );
   }
 
-  const steps = ({ steps, outcome, result, unseen }: Connection): Step[] => [
+  const steps = ({ steps, outcome, result }: Connection): Step[] => [
     ...steps.map(({ name, text }) => ({ title: name, text, tone: 'good' }) as const),
-    { ...(DECISIVE.some((resource) => unseen.includes(resource)) ? UNCERTAIN : OUTCOMES[outcome]), text: result },
+    { ...OUTCOMES[outcome], text: result },
   ];
 </script>
 
@@ -71,7 +73,7 @@
             {const [namespace, name] = $derived(pod.split('/'))}
             <tr>
               <th scope="row" class="nowrap">{address}</th>
-              <td><Mark tone={isAllowed ? 'good' : 'bad'} text={isAllowed ? 'Allowed' : 'Blocked'} /></td>
+              <td><Mark {...VERDICTS[`${isAllowed}`]} /></td>
               <td class="nowrap">
                 {#if name}<a href={objectHref('pods', namespace, name)}>{name}</a>{:else}–{/if}
               </td>

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use trireme_control_plane::{ConnectionOutcome, ConnectionPath, PathEndpoint};
+use trireme_control_plane::{ConnectionOutcome, ConnectionPath, MayList, PathEndpoint};
 use trireme_logic::diagnosis::pods::problem;
 use trireme_logic::facts::{pods, selectors};
-use trireme_logic::kind::metadata_of;
+use trireme_logic::kind::{Kind, metadata_of};
 use trireme_logic::network::state::NetworkState as ServerState;
 use trireme_logic::object::ObjectKey;
 use trireme_logic::world::World;
@@ -17,7 +17,9 @@ use trireme_node_agent::network::plan::policies::{Direction, isolating};
 use trireme_node_agent::network::plan::services::Front;
 use trireme_node_agent::network::range::AddressRange;
 use trireme_node_agent::network::state::{NetworkState, SharedNetwork};
-use trireme_proto::api::core::v1::{Pod, Service};
+use trireme_proto::api::core::v1::{Namespace, Node, Pod, Service};
+use trireme_proto::api::discovery::v1::EndpointSlice;
+use trireme_proto::api::networking::v1::NetworkPolicy;
 use trireme_proto::v1::NetworkMessage;
 
 use super::{Host, Target};
@@ -49,6 +51,55 @@ impl Path {
 
     fn stop(self, result: impl Into<String>) -> ConnectionPath {
         self.end_with(ConnectionOutcome::Stopped, result)
+    }
+}
+
+/// The objects that the caller may see, and the lists that it may read.
+#[derive(Clone, Copy)]
+struct Visible<'a> {
+    world: &'a World,
+    may_list: MayList<'a>,
+}
+
+impl Visible<'_> {
+    /// Returns the text that replaces a verdict if the caller may not list a kind in a namespace, or in all if it is empty.
+    /// The text depends on no hidden object.
+    fn doubt<K: Kind>(self, namespace: &str) -> Option<String> {
+        let info = &K::INFO;
+        if (self.may_list)(info, namespace) {
+            return None;
+        }
+        let place = match (info.namespaced, namespace) {
+            (false, _) => String::new(),
+            (true, "") => " in all namespaces".to_owned(),
+            (true, name) => format!(" in namespace {name}"),
+        };
+        Some(format!("unknown, because you may not list {}{place}", info.plural))
+    }
+
+    /// Returns the doubt about a name for which no service was found.
+    fn doubt_about_name(self, namespace: &str, name: &str) -> Option<String> {
+        let service = self.world.get::<Service>(&ObjectKey::new(namespace, name));
+        let spec = service.and_then(|service| service.spec.as_ref());
+        let is_alias = spec.is_some_and(|spec| !spec.external_name.is_empty());
+        let namespace = if is_alias || name.contains('.') { "" } else { namespace };
+        self.doubt::<Service>(namespace)
+            .or_else(|| self.doubt::<EndpointSlice>(namespace))
+    }
+
+    /// Returns the doubt about policies that block a connection: their rules can select namespaces by hidden labels.
+    fn doubt_about_block(self, verdict: &Verdict) -> Option<String> {
+        let selects_namespaces = |title: &str| {
+            let (namespace, name) = title.split_once('/')?;
+            let policy = self.world.get::<NetworkPolicy>(&ObjectKey::new(namespace, name))?;
+            let spec = policy.spec.as_ref()?;
+            let incoming = spec.ingress.iter().flat_map(|rule| &rule.from);
+            let mut peers = incoming.chain(spec.egress.iter().flat_map(|rule| &rule.to));
+            Some(peers.any(|peer| peer.namespace_selector.is_some()))
+        };
+        let mut titles = verdict.isolating.iter();
+        let needs_labels = titles.any(|title| selects_namespaces(title.as_str()) == Some(true));
+        self.doubt::<Namespace>("").filter(|_| needs_labels)
     }
 }
 
@@ -104,7 +155,8 @@ fn agents_state(world: &World) -> SharedNetwork {
 }
 
 /// Follows a connection from a pod to a target. Without a target it tells what policies say about the pod.
-pub(super) fn explain(world: &World, source: &Pod, target: Option<&Target>) -> ConnectionPath {
+pub(super) fn explain(world: &World, may_list: MayList<'_>, source: &Pod, target: Option<&Target>) -> ConnectionPath {
+    let visible = Visible { world, may_list };
     let mut path = Path::default();
     let from = End::of(source);
     let own = addresses(source);
@@ -127,12 +179,12 @@ pub(super) fn explain(world: &World, source: &Pod, target: Option<&Target>) -> C
     let network = agents_state(world);
     let state = network.read();
     match target {
-        Some(target) => follow(world, &state, &from, source, target, path),
-        None => overview(world, &state, &from, source, path),
+        Some(target) => follow(visible, &state, &from, source, target, path),
+        None => overview(visible, &state, &from, source, path),
     }
 }
 
-fn overview(world: &World, state: &NetworkState, from: &End, pod: &Pod, mut path: Path) -> ConnectionPath {
+fn overview(visible: Visible<'_>, state: &NetworkState, from: &End, pod: &Pod, mut path: Path) -> ConnectionPath {
     let Some(local) = &from.local else {
         return path.end("the pod uses the network of its node, so network policies do not apply to it");
     };
@@ -141,16 +193,20 @@ fn overview(world: &World, state: &NetworkState, from: &End, pod: &Pod, mut path
         let selector = service.spec.as_ref().map(|spec| &spec.selector);
         selector.is_some_and(|selector| !selector.is_empty() && selectors::contains(&meta.labels, selector))
     };
-    let services = world.list::<Service>(&meta.namespace).filter(selects);
+    let services = visible.world.list::<Service>(&meta.namespace).filter(selects);
     let services: Vec<&str> = services.map(|service| metadata_of(service).name.as_str()).collect();
     path.step(
         "Services",
         if services.is_empty() {
-            "no service selects it".to_owned()
+            let doubt = visible.doubt::<Service>(&meta.namespace);
+            doubt.unwrap_or_else(|| "no service selects it".to_owned())
         } else {
             services.join(", ")
         },
     );
+    if let Some(doubt) = visible.doubt::<NetworkPolicy>(&meta.namespace) {
+        return path.end(doubt);
+    }
     let mut is_isolated = false;
     for (name, direction) in [("Incoming", Direction::Ingress), ("Outgoing", Direction::Egress)] {
         let policies = isolating(state, local, direction);
@@ -182,19 +238,23 @@ fn asks_cluster_dns(pod: &Pod) -> bool {
 }
 
 fn follow(
-    world: &World,
+    visible: Visible<'_>,
     state: &NetworkState,
     from: &End,
     source: &Pod,
     target: &Target,
     mut path: Path,
 ) -> ConnectionPath {
+    let (world, own_namespace) = (visible.world, metadata_of(source).namespace.as_str());
     let found: Vec<IpAddr> = match &target.host {
         Host::Address(address) => vec![*address],
         Host::Pod(name) => {
-            let key = ObjectKey::new(metadata_of(source).namespace.as_str(), name.as_str());
+            let key = ObjectKey::new(own_namespace, name.as_str());
             let Some(pod) = world.get::<Pod>(&key) else {
-                return path.stop(format!("there is no pod {key}"));
+                return match visible.doubt::<Pod>(own_namespace) {
+                    Some(doubt) => path.end(doubt),
+                    None => path.stop(format!("there is no pod {key}")),
+                };
             };
             path.step("To", format!("pod {key}"));
             addresses(pod)
@@ -206,7 +266,13 @@ fn follow(
                     "the pod does not ask the cluster's DNS for {name}, because its dnsPolicy is {policy}"
                 ));
             }
-            match resolve(state, &metadata_of(source).namespace, name) {
+            let resolution = resolve(state, own_namespace, name);
+            if !matches!(resolution, Resolution::Found { .. })
+                && let Some(doubt) = visible.doubt_about_name(own_namespace, name)
+            {
+                return path.end(doubt);
+            }
+            match resolution {
                 Resolution::Found { names, addresses, .. } => {
                     let texts: Vec<String> = addresses.iter().map(ToString::to_string).collect();
                     path.step("Name", format!("{} -> {}", names.join(" -> "), texts.join(", ")));
@@ -252,6 +318,9 @@ fn follow(
     let endpoints: Vec<SocketAddr> = match target_at(state, &from.node, front) {
         Some(((namespace, name), service)) => {
             path.step("Service", format!("{namespace}/{name}, port {named}"));
+            if let Some(doubt) = visible.doubt::<EndpointSlice>(&namespace) {
+                return path.end(doubt);
+            }
             if service.endpoints.is_empty() && service.is_served {
                 return path.stop(format!(
                     "dropped: internalTrafficPolicy is Local, and no ready pod of the service is on node {}",
@@ -265,18 +334,29 @@ fn follow(
             }
             service.endpoints
         }
-        None => match without_service(state, *first) {
-            Some((outcome, result)) => {
+        None => {
+            let text = first.to_string();
+            let is_of_service = state
+                .services
+                .values()
+                .any(|service| service.cluster_ips.contains(&text));
+            if !is_of_service
+                && let Some(doubt) = visible.doubt::<Service>("")
+                && pod_at(world, *first).is_none()
+            {
+                return path.end(doubt);
+            }
+            if let Some((outcome, result)) = without_service(state, *first) {
                 return path.end_with(outcome, format!("{result} (asked for {first}, port {named})"));
             }
             // The name of a headless service has the addresses of several pods.
-            None => reachable
+            reachable
                 .iter()
                 .map(|address| SocketAddr::new(*address, port))
-                .collect(),
-        },
+                .collect()
+        }
     };
-    judge_endpoints(world, state, from, source, (&endpoints, target.protocol), path)
+    judge_endpoints(visible, state, from, source, (&endpoints, target.protocol), path)
 }
 
 fn protocol_name(protocol: Protocol) -> &'static str {
@@ -341,7 +421,7 @@ fn pod_at(world: &World, address: IpAddr) -> Option<&Pod> {
 }
 
 fn judge_endpoints(
-    world: &World,
+    visible: Visible<'_>,
     state: &NetworkState,
     from: &End,
     source: &Pod,
@@ -358,9 +438,9 @@ fn judge_endpoints(
             destination: *endpoint,
             protocol,
         };
-        let to = pod_at(world, endpoint.ip()).map(End::of);
-        let (passes, text) = verdict(state, from, to.as_ref(), connection, &mut blockers);
-        allowed += usize::from(passes);
+        let to = pod_at(visible.world, endpoint.ip()).map(End::of);
+        let (passes, text) = verdict(visible, state, from, to.as_ref(), connection, &mut blockers);
+        allowed += usize::from(passes == Some(true));
         let (pod, node) = to.map_or(("-".to_owned(), "-".to_owned()), |to| (to.title, to.node));
         path.0.endpoints.push(PathEndpoint {
             address: endpoint.to_string(),
@@ -369,6 +449,10 @@ fn judge_endpoints(
             policies: text,
             is_allowed: passes,
         });
+    }
+    let undecided = path.0.endpoints.iter().find(|endpoint| endpoint.is_allowed.is_none());
+    if let Some(doubt) = undecided.map(|endpoint| endpoint.policies.clone()) {
+        return path.end(doubt);
     }
     let blockers = blockers.into_iter().collect::<Vec<_>>().join(", ");
     let total = endpoints.len();
@@ -388,34 +472,44 @@ fn judge_endpoints(
     path.end_with(outcome, result)
 }
 
-/// Judges both ends of a connection, and notes the policies that block it.
+/// Judges both ends of a connection, and notes the policies that block it. Gives no verdict if hidden objects can change it.
 fn verdict(
+    visible: Visible<'_>,
     state: &NetworkState,
     from: &End,
     to: Option<&End>,
     connection: Connection,
     blockers: &mut BTreeSet<String>,
-) -> (bool, String) {
+) -> (Option<bool>, String) {
     // Policies never stop traffic between a pod and its own node.
     let own_node = state.nodes.get(&from.node);
     let destination = connection.destination.ip().to_string();
     let is_own_node = own_node.is_some_and(|node| node.addresses.contains(&destination));
-    let egress = match &from.local {
-        Some(local) if !is_own_node => judge(state, local, Direction::Egress, connection),
-        _ => Verdict::default(),
-    };
+    let sender = from.local.as_ref().filter(|_| !is_own_node);
     let is_from_own_node = from.local.is_none() && to.is_some_and(|to| to.node == from.node);
-    let ingress = match to.and_then(|to| to.local.as_ref()) {
-        Some(local) if !is_from_own_node => judge(state, local, Direction::Ingress, connection),
-        _ => Verdict::default(),
-    };
-    let receiver = to.map_or("the receiver", |to| &to.title);
+    let receiver = to.and_then(|to| to.local.as_ref()).filter(|_| !is_from_own_node);
+    // The address can belong to a hidden pod, which has policies and which rules can select.
+    let is_stranger = to.is_none() && !is_own_node;
+    let mut doubt = visible.doubt::<Pod>("").filter(|_| is_stranger);
+    let of_stranger = doubt
+        .clone()
+        .or_else(|| visible.doubt::<Node>(""))
+        .filter(|_| is_stranger);
     let mut parts = Vec::new();
-    for (verdict, pod, direction) in [
-        (&egress, from.title.as_str(), "outgoing"),
-        (&ingress, receiver, "incoming"),
+    for (local, side, direction) in [
+        (sender, Direction::Egress, "outgoing"),
+        (receiver, Direction::Ingress, "incoming"),
     ] {
-        if verdict.is_allowed() {
+        let Some(local) = local else { continue };
+        let verdict = judge(state, local, side, connection);
+        let mut own_doubt = visible.doubt::<NetworkPolicy>(&local.namespace);
+        if own_doubt.is_none() && !verdict.is_allowed() {
+            own_doubt = of_stranger.clone().or_else(|| visible.doubt_about_block(&verdict));
+        }
+        if own_doubt.is_some() {
+            // The other end can still block the connection for certain.
+            doubt = own_doubt;
+        } else if verdict.is_allowed() {
             parts.extend(
                 verdict
                     .allowing
@@ -425,16 +519,18 @@ fn verdict(
         } else {
             blockers.extend(verdict.isolating.iter().cloned());
             let policies = verdict.isolating.join(", ");
+            let pod = format!("{}/{}", local.namespace, local.name);
             return (
-                false,
+                Some(false),
                 format!("blocked: no rule for {direction} connections of {pod} in {policies}"),
             );
         }
     }
-    if parts.is_empty() {
-        return (true, "none applies".to_owned());
+    match doubt {
+        Some(doubt) => (None, doubt),
+        None if parts.is_empty() => (Some(true), "none applies".to_owned()),
+        None => (Some(true), parts.join("; ")),
     }
-    (true, parts.join("; "))
 }
 
 #[cfg(test)]
@@ -443,6 +539,7 @@ mod tests {
 
     use expect_test::expect;
     use serde_json::{Value, json};
+    use trireme_logic::kind::KindInfo;
     use trireme_logic::kinds;
     use trireme_logic::world::Mutation;
 
@@ -513,7 +610,7 @@ mod tests {
         let source = world.get::<Pod>(&ObjectKey::new("shop", "client")).unwrap();
         let target = Some(target).filter(|text| !text.is_empty());
         let target = target.map(|text| Target::parse(text).unwrap());
-        render(&explain(&world, source, target.as_ref()))
+        render(&explain(&world, &|_: &KindInfo, _: &str| true, source, target.as_ref()))
     }
 
     fn result(objects: &[Value], target: &str) -> String {
@@ -569,6 +666,46 @@ mod tests {
         );
         let expected = "only what these network policies allow: deny";
         assert!(told(&objects, "").contains(expected), "{}", told(&objects, ""));
+    }
+
+    /// Returns the end of a connection for a caller who may list nothing of one kind.
+    fn end_without(kind: &str, objects: &[Value], target: &str) -> (ConnectionOutcome, String) {
+        let is_seen = |object: &&Value| object["kind"] != kind || object["metadata"]["name"] == "client";
+        let seen: Vec<Value> = objects.iter().filter(is_seen).cloned().collect();
+        let world = world(&seen);
+        let source = world.get::<Pod>(&ObjectKey::new("shop", "client")).unwrap();
+        let may_list = |info: &KindInfo, _: &str| info.kind != kind;
+        let path = explain(&world, &may_list, source, Some(&Target::parse(target).unwrap()));
+        (path.outcome, path.result)
+    }
+
+    #[test]
+    fn hidden_objects_that_can_decide_leave_no_verdict() {
+        let mut denied = shop();
+        denied.push(policy("deny", &json!({"podSelector": {}, "policyTypes": ["Ingress"]})));
+        for (kind, target, list) in [
+            ("NetworkPolicy", "web", "networkpolicies in namespace shop"),
+            ("Service", "web", "services in namespace shop"),
+            ("Service", "web.bank", "services in all namespaces"),
+            ("Service", "10.96.0.7", "services in all namespaces"),
+            ("EndpointSlice", "web", "endpointslices in namespace shop"),
+            ("Pod", "web", "pods in all namespaces"),
+            ("Pod", "pod/web-1", "pods in namespace shop"),
+        ] {
+            let expected = (
+                ConnectionOutcome::Unknown,
+                format!("unknown, because you may not list {list}"),
+            );
+            assert_eq!(end_without(kind, &shop(), target), expected, "{kind} {target}");
+            assert_eq!(end_without(kind, &denied, target), expected, "{kind} {target}");
+        }
+        assert_eq!(end_without("Node", &shop(), "web").0, ConnectionOutcome::Open);
+        assert_eq!(end_without("Namespace", &denied, "web").0, ConnectionOutcome::Stopped);
+        let rule = json!({"from": [{"namespaceSelector": {"matchLabels": {"team": "shop"}}}]});
+        let by_labels = json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [rule]});
+        denied.push(policy("team", &by_labels));
+        let (_, text) = end_without("Namespace", &denied, "web");
+        assert_eq!(text, "unknown, because you may not list namespaces");
     }
 
     #[test]
