@@ -4,14 +4,16 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::Result;
+use futures::StreamExt;
 use http::{HeaderValue, Request, Response, StatusCode, header};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use http_body_util::{BodyExt, BodyStream, StreamBody};
+use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::exit::{Exit, Failure, without_number};
 use crate::http::{Body, Connector, body, live_server};
@@ -48,7 +50,13 @@ impl Relay {
     }
 
     /// Sends a request to `path` of an API server. An upgraded connection, such as a WebSocket, is passed on as it is.
-    pub(crate) async fn forward(&self, mut request: Request<Incoming>, path: &str) -> Result<Response<Body>> {
+    /// `end` closes it, and ends a response of unknown length.
+    pub(crate) async fn forward(
+        &self,
+        mut request: Request<Incoming>,
+        path: &str,
+        end: CancellationToken,
+    ) -> Result<Response<Body>> {
         let is_upgrade = request.headers().contains_key(header::UPGRADE);
         let client = is_upgrade.then(|| hyper::upgrade::on(&mut request));
         let query = request
@@ -59,16 +67,26 @@ impl Relay {
         let (mut response, upstream) = self.send(request.map(BodyExt::boxed)).await?;
         if let Some(client) = client.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
             let server = hyper::upgrade::on(&mut response);
+            let end = end.clone();
             tokio::spawn(async move {
                 if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
-                    let _ = copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(server)).await;
+                    let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
+                    tokio::select! {
+                        _ = copy_bidirectional(&mut client, &mut server) => {}
+                        () = end.cancelled() => {}
+                    }
                 }
                 drop(upstream);
             });
         } else {
             self.keep(upstream);
         }
-        Ok(response.map(BodyExt::boxed))
+        if response.body().size_hint().exact().is_some() {
+            return Ok(response.map(BodyExt::boxed));
+        }
+        let (head, content) = response.into_parts();
+        let frames = BodyStream::new(content).take_until(end.cancelled_owned());
+        Ok(Response::from_parts(head, Body::new(StreamBody::new(frames))))
     }
 
     /// Changes the server whenever the present one is silent or not ready. Never returns.

@@ -14,6 +14,7 @@ use hyper_util::rt::TokioIo;
 use regex::Regex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixListener;
+use tokio_util::sync::CancellationToken;
 
 use crate::exit::Failure;
 use crate::http::{Body, body};
@@ -150,7 +151,7 @@ impl Proxy {
         if let Ok(client) = HeaderValue::try_from(client.to_string()) {
             request.headers_mut().append("x-forwarded-for", client);
         }
-        match self.relay.forward(request, &path).await {
+        match self.relay.forward(request, &path, CancellationToken::new()).await {
             Ok(response) => response,
             Err(error) => plain(StatusCode::BAD_GATEWAY, &format!("{}\n", Failure::of(&error).message)),
         }

@@ -137,7 +137,7 @@ impl Ui {
         let path = request.uri().path().to_owned();
         let route = filter::route(request.method(), &path, request.headers());
         let secret = filter::secret(request.headers()).unwrap_or_default();
-        let has_session = self.sessions().is_open(&secret);
+        let end = self.sessions().end_of(&secret);
         match route {
             Route::Foreign => Ok(refusal(StatusCode::FORBIDDEN, "the request comes from another site")),
             Route::Start => {
@@ -151,13 +151,13 @@ impl Ui {
                 self.sessions().close(&secret);
                 Ok(json_response(StatusCode::OK, &json!({})))
             }
-            Route::Api if !has_session => Ok(refusal(
+            Route::Api if end.is_none() => Ok(refusal(
                 StatusCode::UNAUTHORIZED,
                 "not signed in; open the last address that `trireme ui` has printed",
             )),
             Route::Api | Route::File => {
                 filter::clean_request(request.headers_mut());
-                let mut response = self.relay.forward(request, &path).await?;
+                let mut response = self.relay.forward(request, &path, end.unwrap_or_default()).await?;
                 filter::clean_response(route, response.headers_mut());
                 Ok(response)
             }

@@ -2,12 +2,13 @@
 //!
 //! Only digests are kept, so the time of a comparison tells nothing about a secret.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::{Result, anyhow};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sha2::{Digest, Sha256};
+use tokio_util::sync::CancellationToken;
 
 use crate::limits::UI_SECRET_BYTES;
 
@@ -24,7 +25,8 @@ pub(super) enum Entry {
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     codes: BTreeMap<Vec<u8>, Entry>,
-    open: BTreeSet<Vec<u8>>,
+    /// Each session has a token that ends its streams.
+    open: BTreeMap<Vec<u8>, CancellationToken>,
 }
 
 /// Returns a random text that fits into an address and into a WebSocket subprotocol.
@@ -52,16 +54,19 @@ impl Sessions {
             return None;
         }
         self.codes.remove(&code);
-        self.open.insert(digest(secret));
+        self.open.insert(digest(secret), CancellationToken::new());
         Some(entry)
     }
 
-    pub(super) fn is_open(&self, secret: &str) -> bool {
-        self.open.contains(&digest(secret))
+    /// Returns a token that is cancelled when the session is closed; `None` if it is not open.
+    pub(super) fn end_of(&self, secret: &str) -> Option<CancellationToken> {
+        self.open.get(&digest(secret)).cloned()
     }
 
     pub(super) fn close(&mut self, secret: &str) {
-        self.open.remove(&digest(secret));
+        if let Some(end) = self.open.remove(&digest(secret)) {
+            end.cancel();
+        }
     }
 }
 
@@ -73,13 +78,19 @@ mod tests {
     fn a_code_opens_one_session() {
         let mut sessions = Sessions::default();
         sessions.offer(Entry::Printed, "code");
-        assert!(!sessions.is_open("code"));
+        assert!(sessions.end_of("code").is_none());
         assert_eq!(sessions.exchange("", "a", || true), None);
         assert_eq!(sessions.exchange("code", "b", || false), Some(Entry::Printed));
         assert_eq!(sessions.exchange("code", "c", || true), None);
-        assert_eq!(["a", "b", "c"].map(|name| sessions.is_open(name)), [false, true, false]);
+        assert_eq!(
+            ["a", "b", "c"].map(|name| sessions.end_of(name).is_some()),
+            [false, true, false]
+        );
+        let end = sessions.end_of("b").unwrap();
+        assert!(!end.is_cancelled());
         sessions.close("b");
-        assert!(!sessions.is_open("b"));
+        assert!(end.is_cancelled());
+        assert!(sessions.end_of("b").is_none());
     }
 
     #[test]
@@ -88,7 +99,7 @@ mod tests {
         sessions.offer(Entry::Opened, "code");
         assert_eq!(sessions.exchange("code", "thief", || false), None);
         assert_eq!(sessions.exchange("code", "owner", || true), Some(Entry::Opened));
-        assert!(!sessions.is_open("thief"));
+        assert!(sessions.end_of("thief").is_none());
     }
 
     #[test]
