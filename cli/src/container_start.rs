@@ -40,7 +40,7 @@ pub(crate) async fn started(
             && !why.is_empty()
             && *why != told
         {
-            eprintln!("container {container:?} is waiting: {why}");
+            tell!("container {container:?} is waiting: {why}");
             told.clone_from(why);
         }
         Ok((!matches!(state, State::Waiting(_))).then_some(state))

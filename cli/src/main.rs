@@ -3,6 +3,11 @@
 //!
 //! This file parses the command line, runs the command, and sets the exit code.
 
+#![cfg_attr(not(test), deny(clippy::print_stderr))]
+
+#[macro_use]
+mod stderr;
+
 mod apply;
 mod args;
 mod command;
@@ -86,14 +91,14 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             if let Some(failed) = error.downcast_ref::<exit::CommandFailed>() {
-                eprintln!("{failed}");
+                tell!("{failed}");
                 return ExitCode::from(failed.0);
             }
             if let Some(ended) = error.downcast_ref::<exit::Ended>() {
                 return ExitCode::from(ended.0);
             }
             if verbose {
-                eprintln!("{error:?}");
+                tell!("{error:?}");
             }
             let (failures, exit) = outcomes::report(&error);
             usage::tell(&failures);

@@ -145,7 +145,7 @@ pub(crate) fn or_log<T: Default>(attached: Result<T>, pod: &Object) -> Result<T>
     match attached {
         Err(error) if error.is::<ClientError>() => {
             let (name, cause) = (pod.name(), Failure::of(&error).message);
-            eprintln!("warning: couldn't attach to pod/{name}, falling back to streaming logs: {cause}");
+            tell!("warning: couldn't attach to pod/{name}, falling back to streaming logs: {cause}");
             Ok(T::default())
         }
         other => other,
@@ -167,7 +167,7 @@ pub(crate) fn result_of(outcome: &StreamOutcome) -> Result<()> {
 pub(crate) fn wanted_streams(stdin: bool, tty: bool, quiet: bool) -> StandardStreams {
     let has_terminal = stdin && isatty(io::stdin());
     if stdin && tty && !has_terminal && !quiet {
-        eprintln!("Unable to use a TTY - input is not a terminal or the right kind of file");
+        tell!("Unable to use a TTY - input is not a terminal or the right kind of file");
     }
     let tty = tty && has_terminal;
     StandardStreams {

@@ -51,7 +51,7 @@ pub(crate) async fn find(target: &str, waits: bool, discovery: &Discovery, sessi
         .list(&reference(pods_kind, &session.namespace, ""), &selection)
         .await?;
     if pods.is_empty() && waits {
-        eprintln!("{title} has no pods yet; waiting for one");
+        tell!("{title} has no pods yet; waiting for one");
         let mut follow = Follow::selection(resources, pods_kind, &session.namespace, &selection);
         pods.push(follow.until(|now| Ok(now.first().cloned())).await?);
     }
@@ -66,7 +66,7 @@ pub(crate) async fn find(target: &str, waits: bool, discovery: &Discovery, sessi
     match pods.into_iter().next() {
         Some(pod) => {
             if count > 1 {
-                eprintln!("Found {count} pods, using pod/{}", pod.name());
+                tell!("Found {count} pods, using pod/{}", pod.name());
             }
             Ok(pod)
         }

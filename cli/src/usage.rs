@@ -126,14 +126,14 @@ fn is_kubectls(path: &[&str]) -> bool {
 pub(crate) fn tell(failures: &[Failure]) {
     let words: Vec<OsString> = std::env::args_os().collect();
     if wants_json(&line_of(&words, &Cli::command())) {
-        return failures.iter().for_each(|failure| eprintln!("{}", failure.to_json()));
+        return failures.iter().for_each(|failure| tell!("{}", failure.to_json()));
     }
     for (position, failure) in failures.iter().enumerate() {
-        eprintln!("{}", failure.line());
+        tell!("{}", failure.line());
         let help = failure.help_line();
         // Print the same remedy only once, after the last failure that it is for.
         if failures.get(position + 1).is_none_or(|next| next.help_line() != help) {
-            eprintln!("{help}");
+            tell!("{help}");
         }
     }
 }
@@ -172,7 +172,7 @@ pub(crate) fn end(error: &clap::Error, words: &[OsString], root: &Command) -> ! 
                 std::process::exit(0);
             }
             // A script that forgets the verb must fail, as with `kubectl`.
-            eprint!("{help}");
+            tell_part!("{help}");
             std::process::exit(exit_code(path, Exit::Usage).into());
         }
         _ => {

@@ -34,11 +34,11 @@ pub(crate) async fn run(args: AttachArgs, session: &Session) -> Result<()> {
     let pod = pods::find(&args.target, false, &session.discovery().await?, session).await?;
     let (container, note) = pods::container(&pod, &args.container)?;
     if let Some(note) = note.filter(|_| !args.quiet) {
-        eprintln!("{note}");
+        tell!("{note}");
     }
     let streams = wanted_streams(args.stdin, args.tty, args.quiet);
     if streams.tty && !args.quiet {
-        eprintln!("If you don't see a command prompt, try pressing enter.");
+        tell!("If you don't see a command prompt, try pressing enter.");
     }
     match attach(session, &pod, &container, streams).await? {
         Some(outcome) => result_of(&outcome),

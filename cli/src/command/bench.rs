@@ -118,7 +118,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<()> {
 async fn tell(mut progress: watch::Receiver<u32>, nodes: u32) {
     while progress.changed().await.is_ok() {
         let count = *progress.borrow_and_update();
-        eprintln!("nodes in session: {count} of {nodes}");
+        tell!("nodes in session: {count} of {nodes}");
         tokio::time::sleep(HOLLOW_PROGRESS_PERIOD).await;
     }
     std::future::pending::<()>().await;

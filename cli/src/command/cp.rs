@@ -112,7 +112,7 @@ impl<'a> Remote<'a> {
         let pod = session.resources().get(&wanted).await?;
         let (container, note) = pods::container(&pod, container)?;
         if let Some(note) = note {
-            eprintln!("{note}");
+            tell!("{note}");
         }
         Ok(Self {
             session,
@@ -259,6 +259,7 @@ struct Upload(mpsc::Sender<StreamFrame>);
 
 impl Write for Upload {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        let data = &data[..data.len().min(limits::STREAM_PIECE_BYTES)];
         let sent = self.0.blocking_send(input(data));
         sent.map(|()| data.len())
             .map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the container reads no more"))

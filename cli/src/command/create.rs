@@ -229,7 +229,7 @@ pub(crate) async fn run(args: CreateArgs, session: &Session) -> Result<()> {
             match in_editor(None, "new.yaml", text, save).await? {
                 Some(edited) => document.object = edited,
                 None => {
-                    eprintln!("Edit cancelled, no changes made.");
+                    tell!("Edit cancelled, no changes made.");
                     continue;
                 }
             }

@@ -102,7 +102,7 @@ async fn edit_one(args: &EditArgs, selected: &Selected, session: &Session) -> Re
         warnings,
     }) = edited
     else {
-        eprintln!("Edit cancelled, no changes made.");
+        tell!("Edit cancelled, no changes made.");
         return Ok(());
     };
     warn_all(&warnings);

@@ -62,8 +62,8 @@ pub(crate) async fn run(args: EventsArgs, session: &Session) -> Result<()> {
     match args.output.format() {
         Format::Table | Format::Wide if events.is_empty() => {
             match namespace {
-                "" => eprintln!("No events found."),
-                namespace => eprintln!("No events found in {namespace} namespace."),
+                "" => tell!("No events found."),
+                namespace => tell!("No events found in {namespace} namespace."),
             }
             Ok(())
         }

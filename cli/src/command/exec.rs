@@ -45,7 +45,7 @@ pub(crate) async fn run(args: ExecArgs, session: &Session) -> Result<()> {
     let pod = pods::find(&target, false, &session.discovery().await?, session).await?;
     let (container, note) = pods::container(&pod, &args.container)?;
     if let Some(note) = note.filter(|_| !args.quiet) {
-        eprintln!("{note}");
+        tell!("{note}");
     }
     let streams = wanted_streams(args.stdin, args.tty, args.quiet);
     let exec = ExecAction {

@@ -140,7 +140,7 @@ pub(crate) async fn run(mut args: LogsArgs, session: &Session) -> Result<()> {
     let mut outcomes = Outcomes::default();
     let mut note = |result: Result<()>| match result {
         Err(error) if args.ignore_errors => {
-            eprintln!("error: {}", Failure::of(&error).message);
+            tell!("error: {}", Failure::of(&error).message);
             Ok(None)
         }
         result => outcomes.note(result),
@@ -180,7 +180,7 @@ impl LogsArgs {
         let named = self.of_container.as_deref().unwrap_or(&self.container);
         let (container, note) = pods::container(pod, named)?;
         if let Some(note) = note {
-            eprintln!("{note}");
+            tell!("{note}");
         }
         Ok(vec![container])
     }

@@ -113,7 +113,7 @@ async fn serve(session: Session, pod: Object, listener: TcpListener, local: u16,
                 }
                 Err(error) => {
                     let message = Failure::of(&error).message;
-                    eprintln!("error: forwarding {local} -> {remote} failed: {message}");
+                    tell!("error: forwarding {local} -> {remote} failed: {message}");
                     Ok(())
                 }
                 Ok(()) => Ok(()),

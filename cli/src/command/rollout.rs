@@ -279,7 +279,7 @@ impl What {
                 };
                 let found = found.map(|explained| explained.summary()).unwrap_or_default();
                 if !found.is_empty() && found != cause {
-                    eprintln!("{} {found}", self.title());
+                    tell!("{} {found}", self.title());
                     cause = found;
                 }
                 continue;

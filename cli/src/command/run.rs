@@ -225,7 +225,7 @@ async fn connect(pod: &Object, args: &RunArgs, discovery: &Discovery, session: &
     let mut is_shown = false;
     if streams.tty && is_running {
         if !args.quiet {
-            eprintln!("If you don't see a command prompt, try pressing enter.");
+            tell!("If you don't see a command prompt, try pressing enter.");
         }
         is_shown = or_log(attach(session, pod, &args.name, streams).await, pod)?.is_some();
     } else if args.stdin && is_running {

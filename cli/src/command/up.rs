@@ -125,7 +125,7 @@ pub(crate) async fn run(args: UpArgs) -> Result<()> {
     }
     // From here on another process may run `down`.
     drop(lock);
-    eprintln!("Ctrl-C stops the cluster and keeps its data.");
+    tell!("Ctrl-C stops the cluster and keeps its data.");
     loop {
         tokio::select! {
             _ = interrupt.recv() => break,

@@ -29,7 +29,7 @@ impl Progress {
     /// Prints a step.
     pub(crate) fn step(&self, text: impl AsRef<str>) {
         self.told_at.set(Instant::now());
-        eprintln!("[{:6.2} s] {}", self.started.elapsed().as_secs_f64(), text.as_ref());
+        tell!("[{:6.2} s] {}", self.started.elapsed().as_secs_f64(), text.as_ref());
     }
 
     /// Notes what `up` waits for, and why. Prints it after [`limits::UP_STALL`] without progress, and again only if it

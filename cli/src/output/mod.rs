@@ -317,8 +317,8 @@ pub(crate) fn say(line: impl AsRef<str>) -> Result<()> {
 /// Tells that a selection is empty, in a namespace or, if that is empty, in all of them.
 pub(crate) fn tell_none_found(namespace: &str) {
     match namespace {
-        "" => eprintln!("No resources found"),
-        namespace => eprintln!("No resources found in {namespace} namespace."),
+        "" => tell!("No resources found"),
+        namespace => tell!("No resources found in {namespace} namespace."),
     }
 }
 
@@ -332,7 +332,7 @@ pub(crate) fn is_confirmed() -> Result<bool> {
 
 /// Prints a note or warning to standard error.
 pub(crate) fn warn(line: impl AsRef<str>) {
-    eprintln!("Warning: {}", line.as_ref());
+    tell!("Warning: {}", line.as_ref());
 }
 
 /// Number of warnings that servers have sent to this program.

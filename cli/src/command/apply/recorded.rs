@@ -159,7 +159,7 @@ async fn edit(named: &NamedArgs, written: &WrittenArgs, session: &Session) -> Re
         .await;
         match outcomes.note(edited)? {
             Some(Some(edited)) => report.add(edited, "edited")?,
-            Some(None) => eprintln!("Edit cancelled, no changes made."),
+            Some(None) => tell!("Edit cancelled, no changes made."),
             None => {}
         }
     }

@@ -226,7 +226,7 @@ impl Progress {
             .is_none_or(|shown| shown.elapsed() >= limits::PROGRESS_PERIOD);
         if self.on && due {
             self.shown = Some(Instant::now());
-            eprint!(
+            tell_part!(
                 "\r\x1b[K{}",
                 line(self.bytes, estimated, self.started.elapsed().as_secs_f64())
             );
@@ -235,7 +235,7 @@ impl Progress {
 
     fn end(self) -> u64 {
         if self.on {
-            eprint!("\r\x1b[K");
+            tell_part!("\r\x1b[K");
         }
         self.bytes
     }

@@ -63,7 +63,7 @@ pub(super) struct SupportBundleArgs {
 pub(super) async fn run(args: SupportBundleArgs, session: &Session) -> Result<()> {
     let now = Timestamp::now();
     let end = tokio::time::Instant::now() + args.duration;
-    eprintln!("Collecting. If servers do not answer, this takes a minute or two.");
+    tell!("Collecting. If servers do not answer, this takes a minute or two.");
     let mut bundle = Bundle::default();
     let status = in_time(async { Ok(session.client.cluster_status().await?) }).await;
     let servers = servers(session, status.as_ref().ok());

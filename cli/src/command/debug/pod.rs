@@ -166,12 +166,12 @@ pub(super) async fn run(args: &PodArgs, session: &Session) -> Result<()> {
     if !(args.stdin || args.attach) {
         if !args.quiet {
             let state = if state == State::Ended { "has ended" } else { "runs" };
-            eprintln!("The container {state}; see `trireme logs {} -c {name}`", pod.name());
+            tell!("The container {state}; see `trireme logs {} -c {name}`", pod.name());
         }
         return Ok(());
     }
     if streams.tty && !args.quiet {
-        eprintln!("If you don't see a command prompt, try pressing enter.");
+        tell!("If you don't see a command prompt, try pressing enter.");
     }
     let outcome = match state {
         State::Ended => None,
@@ -199,7 +199,7 @@ async fn start(
             .await?;
         let pod = object_of(&created)?;
         if !args.quiet {
-            eprintln!("pod/{} created", pod.name());
+            tell!("pod/{} created", pod.name());
         }
         Ok::<_, anyhow::Error>(pod)
     };

@@ -38,7 +38,7 @@ pub(super) async fn show(victims: &[Victim], discovery: &Discovery, resources: &
             .collect()
             .await;
         if let Some(text) = describe(&listed, *holder) {
-            eprint!(
+            tell_part!(
                 "Deleting {} {:?} also deletes:\n{text}",
                 qualified(&victim.resource),
                 victim.name
@@ -47,7 +47,7 @@ pub(super) async fn show(victims: &[Victim], discovery: &Discovery, resources: &
         }
     }
     if holders.len() > PREVIEWS_MAX {
-        eprintln!("The content of {} more is not shown.", holders.len() - PREVIEWS_MAX);
+        tell!("The content of {} more is not shown.", holders.len() - PREVIEWS_MAX);
         has_shown = true;
     }
     has_shown

@@ -91,7 +91,7 @@ pub(super) async fn run(args: BuildArgs, connect: &ConnectArgs) -> Result<()> {
         warn("pods pull images with the tag `latest` always; set `imagePullPolicy: IfNotPresent`, or use another tag");
     }
     match session.filter(|_| args.output.is_none()) {
-        None => eprintln!(
+        None => tell!(
             "{} was written to {} ({})",
             short_name(&built.name),
             archive.display(),
@@ -139,7 +139,7 @@ async fn build_image(
     let built = tokio::task::spawn_blocking(move || {
         build.run(&archives, &path, &mut |line| {
             if !quiet {
-                eprintln!("{line}");
+                tell!("{line}");
             }
         })
     });

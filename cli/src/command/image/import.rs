@@ -115,7 +115,7 @@ pub(super) async fn send_to_nodes(session: &Session, file: &Path, images: &[Cont
     outcomes.finish()?;
     let place = counted(nodes.len(), "node");
     let names: Vec<&str> = images.iter().map(|image| short_name(&image.name)).collect();
-    eprintln!("{} is on {place} ({count} new, {})", names.join(", "), size(bytes));
+    tell!("{} is on {place} ({count} new, {})", names.join(", "), size(bytes));
     Ok(())
 }
 
@@ -151,7 +151,7 @@ impl Progress {
             self.shown.replace(Some(Instant::now()));
             let (sent, expected) = (self.bytes.get(), self.expected.get());
             let rate = sent as f64 / self.started.elapsed().as_secs_f64().max(0.001);
-            eprint!(
+            tell_part!(
                 "\r\x1b[Ksent {} of {}, {}/s",
                 size(sent),
                 size(expected),
@@ -162,7 +162,7 @@ impl Progress {
 
     fn end(&self) {
         if self.on {
-            eprint!("\r\x1b[K");
+            tell_part!("\r\x1b[K");
         }
     }
 }

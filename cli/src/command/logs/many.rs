@@ -44,7 +44,7 @@ pub(super) async fn follow_all(
                 let ended: Result<()> = ended;
                 // A pod that was deleted has no more log, and others continue.
                 if let Err(error) = ended {
-                    eprintln!("{title}: {}", Failure::of(&error).message);
+                    tell!("{title}: {}", Failure::of(&error).message);
                 }
             }
         }
@@ -52,7 +52,7 @@ pub(super) async fn follow_all(
         if is_first && wanted.is_empty() {
             tell_none_found(&session.namespace);
             if waits {
-                eprintln!("Waiting for pods.");
+                tell!("Waiting for pods.");
             }
         }
         for &pod in &wanted {

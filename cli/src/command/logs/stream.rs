@@ -149,7 +149,7 @@ impl<'s> Stream<'s> {
                 return Ok(Some(()));
             };
             if reason != told {
-                eprintln!("pod/{pod} is waiting to start: {reason}");
+                tell!("pod/{pod} is waiting to start: {reason}");
                 told = reason;
             }
             Ok(None)

@@ -172,7 +172,7 @@ async fn shown(variable: &Value, resolve: bool, object: &Object, session: &Sessi
         Ok(None) => describe(variable),
         Err(error) => {
             let reason = Failure::of(&error).message;
-            eprintln!("error retrieving reference for {}: {reason}", name(variable));
+            tell!("error retrieving reference for {}: {reason}", name(variable));
             describe(variable)
         }
     }

@@ -55,7 +55,7 @@ pub(super) async fn run(args: ShowArgs, namespace: &str) -> Result<()> {
     let (backup, point) = opened.map_err(explain)?;
     warn_unless_exact(&point);
     if let Some(time) = point.changed_at {
-        eprintln!("State of {time}, from {}", point.backup);
+        tell!("State of {time}, from {}", point.backup);
     }
     let (objects, unreadable) = find(&backup, &args.objects, namespace)?;
     // Printing ends the process if the reader has left, and the directory holds the whole state.

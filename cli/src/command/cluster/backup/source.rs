@@ -130,7 +130,7 @@ pub(crate) fn show_step(step: &str) {
     /// A longer line would wrap, and could not be removed.
     const COLUMNS: usize = 79;
     if std::io::stderr().is_terminal() {
-        eprint!("\r\x1b[K{step:.COLUMNS$}");
+        tell_part!("\r\x1b[K{step:.COLUMNS$}");
     }
 }
 
