@@ -116,25 +116,28 @@ fn init_containers(spec: &PodSpec, status: &PodStatus) -> (Tally, Tally, Option<
 
 /// Adds the main containers. The first one with a reason sets the status.
 fn containers(status: &PodStatus, text: &mut String, tally: &mut Tally) {
-    let mut running = false;
+    let (mut running, mut failure) = (false, None);
     for container in status.container_statuses.iter().rev() {
         tally.count_restarts(container);
         let state = container.state.clone().unwrap_or_default();
         if let Some(reason) = ended_or_waiting(&state) {
+            if state.terminated.as_ref().is_some_and(|ended| ended.exit_code != 0) {
+                failure = Some(reason.clone());
+            }
             *text = reason;
         } else if container.ready && state.running.is_some() {
             running = true;
             tally.ready += 1;
         }
     }
-    // A pod is not completed while other containers run.
-    if text == "Completed" && running {
-        *text = if has_condition(status, "Ready") {
-            "Running"
-        } else {
-            "NotReady"
+    // A pod is not completed while other containers run, or if one has failed.
+    if text == "Completed" {
+        match failure {
+            _ if running && has_condition(status, "Ready") => "Running".clone_into(text),
+            Some(reason) => *text = reason,
+            None if running => "NotReady".clone_into(text),
+            None => {}
         }
-        .into();
     }
 }
 

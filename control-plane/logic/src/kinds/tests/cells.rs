@@ -125,6 +125,11 @@ fn pod_status_says_what_matters() {
             statuses(vec![ended("Completed", 0), running.clone()]),
             "1/1 NotReady 0",
         ),
+        (
+            none(),
+            statuses(vec![ended("Completed", 0), ended("Error", 1)]),
+            "0/1 Error 0",
+        ),
         (none(), statuses(vec![ended("", 3)]), "0/1 ExitCode:3 0"),
         (
             none(),
