@@ -4,8 +4,12 @@ import { defineConfig } from 'vitest/config';
 export default defineConfig({
   base: '/ui/',
   plugins: [svelte()],
-  // No test waits for the clock. The limit only ends one that hangs, so it suits a loaded machine.
-  test: { testTimeout: 120_000 },
+  test: {
+    // No test waits for the clock. The limit only ends one that hangs, so it suits a loaded machine.
+    testTimeout: 120_000,
+    // Node.js 20 has this function of browsers only with a flag.
+    execArgv: 'rawJSON' in JSON ? [] : ['--harmony-json-parse-with-source'],
+  },
   build: {
     target: 'es2022',
     // The content security policy forbids `data:` addresses and inline scripts.

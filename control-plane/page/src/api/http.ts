@@ -84,11 +84,18 @@ async function start(address: string, options: Options): Promise<Response> {
   );
 }
 
+/** Returns the error of a request. A write, which names its field manager, can take effect although it fails. */
+function failure({ query }: Options, code: number, message: string, status?: Status): ApiError {
+  const isUncertain = query?.fieldManager && !query.dryRun && (code === 0 || code >= 500);
+  const advice = '. The change may have been made: look at the history before you repeat it.';
+  return new ApiError(code, isUncertain ? message.replace(/\.?\s*$/, advice) : message, status);
+}
+
 /** Sends a request. Throws `ApiError` for an error status, with code 0 if no server answers. */
 export async function send(path: string, options: Options = {}): Promise<Response> {
   const response = await start(withQuery(path, options.query), options).catch((error) => {
     if (options.signal?.aborted) throw error;
-    throw new ApiError(0, 'The server does not answer. Check the connection and try again.');
+    throw failure(options, 0, 'The server does not answer. Check the connection.');
   });
   if (response.ok) return response;
   if (response.status === 401) connection.unauthorized();
@@ -99,7 +106,7 @@ export async function send(path: string, options: Options = {}): Promise<Respons
   } catch {
     // A proxy in between answers with plain text.
   }
-  throw new ApiError(response.status, status?.message ?? (text || `HTTP ${response.status}`), status);
+  throw failure(options, response.status, status?.message ?? (text || `HTTP ${response.status}`), status);
 }
 
 /** Sends a request and decodes the JSON response. */

@@ -7,7 +7,7 @@
   import Mark from '../ui/Mark.svelte';
   import Notice from '../ui/Notice.svelte';
   import Changes from './Changes.svelte';
-  import { backupFigure, healthFigure, nodeFigure, serverFigure, type Figure } from './figures';
+  import { backupFigure, hasLeader, healthFigure, nodeFigure, serverFigure, type Figure } from './figures';
   import { Nodes } from './heat';
   import NodesCard from './NodesCard.svelte';
   import Servers from './Servers.svelte';
@@ -41,6 +41,9 @@
 </h1>
 
 {#if error}<Notice>{error.message}</Notice>{/if}
+{#if cluster && !hasLeader(cluster)}
+  <Notice>The cluster has no leader. This is its last known state, and changes fail.</Notice>
+{/if}
 {#each cluster?.alarms ?? [] as { kind, server, cause, remedy }}
   <Notice><strong>Alarm {kind}{server && ` on ${server}`}:</strong> {cause}<br />{remedy}</Notice>
 {/each}

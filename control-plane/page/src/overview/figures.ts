@@ -30,10 +30,13 @@ export function nodeFigure(rows: NodeRow[]): Figure {
   return cordoned ? { ...figure, tone: 'warn', note: `${number(cordoned)} cordoned` } : figure;
 }
 
-export function serverFigure({ servers, alarms }: Cluster): Figure {
+export const hasLeader = ({ servers }: Cluster) => servers.some(({ role }) => role === 'Leader');
+
+export function serverFigure(cluster: Cluster): Figure {
+  const { servers, alarms } = cluster;
   const healthy = servers.filter(({ health }) => health === 'Healthy').length;
   const figure = { value: number(healthy), unit: `of ${servers.length} healthy` };
-  if (!servers.some(({ role }) => role === 'Leader')) return { ...figure, tone: 'bad', note: 'No leader' };
+  if (!hasLeader(cluster)) return { ...figure, tone: 'bad', note: 'No leader' };
   if (alarms.length) return { ...figure, tone: 'bad', note: count(alarms.length, 'alarm') };
   if (healthy < servers.length) return { ...figure, tone: 'warn', note: `${servers.length - healthy} not healthy` };
   return { ...figure, tone: 'good', note: 'No alarms' };

@@ -32,7 +32,6 @@
 {#if problems.length}
   <div class="body">
     <Notice>
-      Nothing was saved.
       {#each problems as { message, line }}
         <div>
           {#if line !== undefined}<button class="quiet" onclick={() => jump(line)}>Line {line + 1}</button>{/if}

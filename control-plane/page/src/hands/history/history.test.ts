@@ -2,11 +2,18 @@ import { expect, test } from 'vitest';
 import examples from '../../../../../cli/testdata/undo.json';
 import { changes, differences, type Version } from './changes';
 import { decode, encode } from './grpc';
-import { chosen, mergePatch, restorable } from './rules';
+import { chosen, mergePatch, parse, restorable } from './rules';
 
 test.each(examples)('the rules are those of the command line: $object.apiVersion $object.kind', (example) => {
   expect(chosen(example.object)).toStrictEqual(example.chosen);
   expect(restorable(example.object)).toStrictEqual(example.restored);
+});
+
+test('an undo keeps all digits of a large integer', () => {
+  const [before, after] = ['9223372036854775807', '9223372036854775806'].map((max) =>
+    chosen(parse(`{"metadata":{},"spec":{"max":${max}}}`)),
+  );
+  expect(JSON.stringify(mergePatch(after, before))).toBe('{"spec":{"max":9223372036854775807}}');
 });
 
 function version(revision: number, replicas: number, metadata = {}): Version {

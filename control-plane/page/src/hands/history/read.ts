@@ -4,13 +4,14 @@ import type { Target } from '../../api/objects';
 import { HISTORY_PAGES_MAX } from '../limits';
 import { changes, type Version } from './changes';
 import { call, decode } from './grpc';
+import { parse } from './rules';
 
 const ENCODING_JSON = 1;
 const TYPE_ADDED = 1;
 const WRITES = ['create', 'update', 'patch', 'delete'];
 const REVISION_ANNOTATION = 'trireme.io/revision';
 
-const json = (bytes?: Uint8Array) => bytes && JSON.parse(new TextDecoder().decode(bytes));
+const json = (bytes?: Uint8Array) => bytes && parse(new TextDecoder().decode(bytes));
 
 /** Reads versions, newest first, until they contain more than `wanted` changes or the store has no more. */
 async function readPages({ kind, namespace, name }: Target, wanted: number, signal: AbortSignal) {
@@ -30,7 +31,7 @@ async function readPages({ kind, namespace, name }: Target, wanted: number, sign
 /** Returns user and time of the object's writes by their revisions; none for a caller who is no administrator. */
 async function readAudit({ namespace, name }: Target, signal: AbortSignal) {
   const messages = await call('Cluster/ReadAudit', { 2: WRITES, 4: namespace, 5: name }, signal).catch(() => []);
-  const events = messages.flatMap((message) => message[1] ?? []).map((record) => json(decode(record)[3]?.[0]));
+  const events = messages.flatMap((message) => message[1] ?? []).map((record) => json(decode(record)[3]?.[0])!);
   return new Map(
     events.map(({ annotations, user, impersonatedUser, stageTimestamp }) => [
       Number(annotations?.[REVISION_ANNOTATION]),

@@ -22,7 +22,18 @@ const JOB_LABELS = ['controller-uid', 'job-name'].flatMap((name) => [name, `batc
 const ADDED_TOLERATION = /^node\.kubernetes\.io\/(not-ready|unreachable)$/;
 const ADDED_TOLERATION_SECONDS = 30;
 
-export const isMap = (value: unknown): value is Json => !!value && typeof value === 'object' && !Array.isArray(value);
+/** Browsers from before 2025 may lack these functions. */
+const exact = JSON as { rawJSON?: (text: string) => object; isRawJSON?: (value: unknown) => boolean };
+
+/** Parses JSON. An integer that a number would round keeps its digits, which `JSON.stringify` writes again. */
+export function parse(text: string): Json {
+  return JSON.parse(text, (_, value, context?: { source: string }) =>
+    Number.isInteger(value) && !Number.isSafeInteger(value) && context ? exact.rawJSON!(context.source) : value,
+  );
+}
+
+export const isMap = (value: unknown): value is Json =>
+  !!value && typeof value === 'object' && !Array.isArray(value) && !exact.isRawJSON?.(value);
 
 /** Compares two values. Servers write the members of a map in a fixed order. */
 export const isEqual = (a: unknown, b: unknown) => JSON.stringify(a) === JSON.stringify(b);
@@ -43,7 +54,7 @@ function drop(map: Json, key: string, isDropped: (entry: Json) => boolean) {
 }
 
 function withoutBookkeeping(object: Json): Json {
-  const neat = structuredClone(object);
+  const neat = parse(JSON.stringify(object));
   const { annotations } = neat.metadata;
   const ofControllers = Object.keys(annotations ?? {}).filter((key) => CONTROLLERS_ANNOTATION.test(key));
   remove(annotations, ofControllers);

@@ -1,9 +1,9 @@
 // Writes an earlier state of an object like any other client, so permissions, admission and the audit log apply.
 
-import { ApiError, FIELD_MANAGER, MERGE_PATCH, request } from '../../api/http';
+import { ApiError, FIELD_MANAGER, MERGE_PATCH, request, send } from '../../api/http';
 import { collectionPath, objectPath, type Target } from '../../api/objects';
 import { WRITE_ATTEMPTS_MAX } from '../limits';
-import { chosen, isEqual, mergePatch, restorable, type Json } from './rules';
+import { chosen, isEqual, mergePatch, parse, restorable, type Json } from './rules';
 
 const query = { fieldManager: FIELD_MANAGER };
 
@@ -11,7 +11,7 @@ const query = { fieldManager: FIELD_MANAGER };
 export async function revert(target: Target, seen: Json, wanted: Json) {
   const patch = mergePatch(chosen(seen), chosen(wanted));
   for (let attempt = 1; ; attempt++) {
-    const live = await request<Json>(objectPath(target));
+    const live = parse(await (await send(objectPath(target))).text());
     if (live.metadata.uid !== seen.metadata.uid || !isEqual(chosen(live), chosen(seen))) {
       throw new Error(`${target.name} was changed meanwhile. Cancel, and look at its history again.`);
     }

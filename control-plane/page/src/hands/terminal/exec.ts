@@ -21,7 +21,7 @@ export interface Ending {
   isRefused: boolean;
 }
 
-function ending(status: Status | undefined, wasOpen: boolean): Ending {
+function ending(status: Status | undefined, wasOpen: boolean, hasOutput: boolean): Ending {
   // A browser hides the reason for which a WebSocket was refused.
   if (!wasOpen)
     return {
@@ -30,7 +30,7 @@ function ending(status: Status | undefined, wasOpen: boolean): Ending {
     };
   if (!status) return { message: 'The connection was lost.', isRefused: false };
   const code = status.message ? status.details?.causes?.[0]?.message : '0';
-  return { message: code ? `The command ended with code ${code}.` : status.message!, isRefused: !code };
+  return { message: code ? `The command ended with code ${code}.` : status.message!, isRefused: !code && !hasOutput };
 }
 
 export function exec(
@@ -48,6 +48,7 @@ export function exec(
   /** Messages that wait for the connection. */
   let waiting: Uint8Array<ArrayBuffer>[] | undefined = [];
   let status: Status | undefined;
+  let hasOutput = false;
   const send = (channel: number, text: string) => {
     const message = new TextEncoder().encode(String.fromCharCode(channel) + text);
     if (waiting) waiting.push(message);
@@ -59,10 +60,11 @@ export function exec(
   };
   socket.onmessage = ({ data }) => {
     const [channel, bytes] = [new Uint8Array(data)[0], new Uint8Array(data).subarray(1)];
+    hasOutput ||= channel === CHANNEL.output && bytes.length > 0;
     if (channel === CHANNEL.output) on.output(decoder.decode(bytes, { stream: true }));
     if (channel === CHANNEL.status && bytes.length) status = JSON.parse(new TextDecoder().decode(bytes));
   };
-  socket.onclose = () => on.end(ending(status, !waiting));
+  socket.onclose = () => on.end(ending(status, !waiting, hasOutput));
   return {
     type: (text) => send(CHANNEL.input, text),
     resize: (Width, Height) => send(CHANNEL.size, JSON.stringify({ Width, Height })),
