@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream;
-use http_body_util::StreamBody;
-use hyper::body::Frame;
+use http_body_util::{Empty, StreamBody};
+use hyper::{body::Frame, client::conn::http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls_pki_types::ServerName;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -321,6 +322,35 @@ async fn the_body_of_a_stranger_is_limited_and_arrives_in_time() {
     let mut calls: stream::FuturesUnordered<_> = calls.collect();
     assert_eq!(calls.next().await, Some(Code::ResourceExhausted));
     served(&server.admin()).await;
+}
+
+#[tokio::test]
+async fn responses_behind_a_closed_window_are_limited() {
+    let bounds = Bounds {
+        port_bytes: 0,
+        ..Bounds::default()
+    };
+    let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
+    let io = TokioIo::new(super::access::connect(&server, None).await);
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    let (mut sender, driver) = builder
+        .initial_stream_window_size(1)
+        .handshake(io)
+        .await
+        .expect("HTTP/2");
+    let driver = tokio::spawn(driver);
+    let mut get = || {
+        let request = http::Request::get("https://localhost/healthz").body(Empty::<Bytes>::new());
+        sender.send_request(request.expect("a request"))
+    };
+    let mut unread = Vec::new();
+    for _ in 0..crate::limits::CONNECTION_UNSENT_RESPONSES {
+        unread.push(get().await.expect("a response"));
+    }
+    unread.extend(get().await);
+    let ended = tokio::time::timeout(PATIENCE, driver).await;
+    drop(ended.expect("the server closes the connection"));
+    drop(unread);
 }
 
 #[tokio::test]
