@@ -6,6 +6,7 @@ mod unify;
 use crate::ast::{Comprehension, Element, Entry, Expr, FieldValue, Id, Kind, operators};
 use crate::declarations::Declarations;
 use crate::library::{self, Function, Overload};
+use crate::limits::{REGEX_BYTES, TYPE_STEPS, UNTRUSTED_REGEX_BYTES, UNTRUSTED_TYPE_STEPS};
 use crate::parser::Parsed;
 use crate::source::Issue;
 use crate::types::{LibraryType, Type};
@@ -17,6 +18,8 @@ use unify::{Unifier, instantiate, most_general};
 pub(crate) struct Checked {
     pub(crate) types: Vec<Type>,
     pub(crate) references: Vec<Option<Reference>>,
+    /// Maximum bytes of each compiled regular expression.
+    pub(crate) regex_bytes: usize,
 }
 
 /// Meaning of a name.
@@ -37,10 +40,16 @@ pub(crate) enum Reference {
 
 /// Checks an expression.
 pub(crate) fn check(parsed: &Parsed, declarations: &Declarations) -> Result<Checked, Vec<Issue>> {
+    let (steps_max, regex_bytes) = if declarations.is_untrusted {
+        let patterns = count_patterns(&parsed.expr).max(1);
+        (UNTRUSTED_TYPE_STEPS, UNTRUSTED_REGEX_BYTES / patterns)
+    } else {
+        (TYPE_STEPS, REGEX_BYTES)
+    };
     let mut checker = Checker {
         positions: &parsed.positions,
         declarations,
-        unifier: Unifier::default(),
+        unifier: Unifier::new(steps_max),
         types: vec![Type::Error; parsed.positions.len()],
         references: vec![None; parsed.positions.len()],
         scopes: Vec::new(),
@@ -59,13 +68,31 @@ pub(crate) fn check(parsed: &Parsed, declarations: &Declarations) -> Result<Chec
         issues = vec![Issue::new(0, "expression is too complex: its types are too large")];
     }
     if issues.is_empty() {
-        literals::validate(&parsed.expr, &parsed.positions, &types, &mut issues);
+        literals::validate(&parsed.expr, &parsed.positions, &types, regex_bytes, &mut issues);
     }
     if issues.is_empty() {
-        Ok(Checked { types, references })
+        Ok(Checked {
+            types,
+            references,
+            regex_bytes,
+        })
     } else {
         Err(issues)
     }
+}
+
+/// Counts the calls that take a regular expression.
+fn count_patterns(expr: &Expr) -> usize {
+    let mut count = 0;
+    if let Kind::Call { function, .. } = &expr.kind
+        && matches!(function.trim_start_matches('.'), "matches" | "find" | "findAll")
+    {
+        count += 1;
+    }
+    for child in expr.children() {
+        count += count_patterns(child);
+    }
+    count
 }
 
 struct Checker<'d> {

@@ -16,6 +16,7 @@ pub struct Declarations {
     /// Types of JSON data, each with the name of its object type.
     data: Vec<(DataType, String)>,
     has_patch_types: bool,
+    pub(crate) is_untrusted: bool,
     definitions: Option<Arc<Definitions>>,
 }
 
@@ -52,6 +53,13 @@ impl Declarations {
     #[must_use]
     pub fn with_patch_types(mut self) -> Self {
         self.has_patch_types = true;
+        self
+    }
+
+    /// Lowers the limits of the compiler, for expressions that any user can write.
+    #[must_use]
+    pub fn untrusted(mut self) -> Self {
+        self.is_untrusted = true;
         self
     }
 

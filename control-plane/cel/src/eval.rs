@@ -19,6 +19,8 @@ pub(crate) struct Evaluator<'p, 'a> {
     locals: Vec<Local<'p, 'a>>,
     /// Cost so far.
     pub(crate) cost: u64,
+    /// Cost above which the evaluation fails.
+    pub(crate) cost_max: u64,
     work: Work,
 }
 
@@ -39,13 +41,14 @@ impl<'p, 'a> Evaluator<'p, 'a> {
             bindings,
             locals: Vec::new(),
             cost: 0,
+            cost_max: CALL_COST,
             work: Work::default(),
         }
     }
 
     fn spend(&mut self, cost: u64) -> Result<(), EvaluationError> {
         self.cost = self.cost.saturating_add(cost);
-        if self.cost > CALL_COST {
+        if self.cost > self.cost_max {
             Err(EvaluationError::CallLimit)
         } else {
             Ok(())

@@ -6,6 +6,8 @@ pub const CALL_COST: u64 = 1_000_000;
 pub const OBJECT_COST: u64 = 10_000_000;
 /// Maximum cost of the match conditions of one webhook or policy, in cost units.
 pub const MATCH_CONDITIONS_COST: u64 = 2_500_000;
+/// Maximum cost of the selectors of one request for one device, in cost units. The scheduler pays it for every device.
+pub const DEVICE_COST: u64 = 2_000;
 /// Maximum estimated cost of one rule of a custom resource definition, in cost units.
 pub const RULE_ESTIMATE: u64 = 10_000_000;
 /// Maximum estimated cost of all rules of a custom resource definition, in cost units.
@@ -23,6 +25,13 @@ pub const EXPRESSION_NESTING: u32 = 250;
 pub const TREE_HEIGHT: u32 = 500;
 /// Maximum number of nodes of a syntax tree after the expansion of macros. `optMap` doubles its target.
 pub const TREE_NODES: u32 = 200_000;
+
+/// Maximum steps of the type checker for one expression. Types can grow much faster than the expression.
+pub const TYPE_STEPS: u32 = 20_000_000;
+/// The same for an expression that any user can write.
+pub const UNTRUSTED_TYPE_STEPS: u32 = 50_000;
+/// Maximum bytes of all compiled regular expressions of such an expression. Each gets an equal part.
+pub const UNTRUSTED_REGEX_BYTES: usize = 512 << 10;
 
 /// Maximum bytes of a compiled regular expression.
 pub const REGEX_BYTES: usize = 16 << 20;

@@ -278,7 +278,12 @@ impl Planner<'_> {
             ("sum", [_]) => nodes.extend(zero(&self.checked.types[expr.id as usize]).map(Node::Constant)),
             _ => {}
         }
-        finish(function, Price::of(function.name, overload), nodes)
+        finish(
+            function,
+            Price::of(function.name, overload),
+            nodes,
+            self.checked.regex_bytes,
+        )
     }
 
     /// Returns the place of the accumulator if a call only extends it. The loop does not need the old value then.
@@ -357,7 +362,7 @@ fn member(mut nodes: Vec<Node>) -> Result<Node, String> {
 }
 
 /// Plans a call. Conversions of constants are computed, and constant patterns compiled.
-fn finish(function: &'static Function, price: Price, arguments: Vec<Node>) -> Result<Node, String> {
+fn finish(function: &'static Function, price: Price, arguments: Vec<Node>, regex_bytes: usize) -> Result<Node, String> {
     let is_conversion = matches!(
         function.name,
         "bool" | "bytes" | "double" | "dyn" | "duration" | "int" | "string" | "timestamp" | "type" | "uint"
@@ -369,7 +374,9 @@ fn finish(function: &'static Function, price: Price, arguments: Vec<Node>) -> Re
         return converted.map(Node::Constant).map_err(|error| error.to_string());
     }
     let regex = match (function.name, arguments.get(1)) {
-        ("matches" | "find" | "findAll", Some(Node::Constant(Value::String(pattern)))) => Some(re2::compile(pattern)?),
+        ("matches" | "find" | "findAll", Some(Node::Constant(Value::String(pattern)))) => {
+            Some(re2::compile_bounded(pattern, regex_bytes)?)
+        }
         _ => None,
     };
     Ok(Node::Call(Call {

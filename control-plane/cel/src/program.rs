@@ -8,7 +8,7 @@ use crate::cost;
 use crate::declarations::Declarations;
 use crate::definitions::Defined;
 use crate::eval::Evaluator;
-use crate::limits::{MATCH_CONDITIONS_COST, OBJECT_COST, TREE_HEIGHT};
+use crate::limits::{DEVICE_COST, MATCH_CONDITIONS_COST, OBJECT_COST, TREE_HEIGHT};
 use crate::parser::{self, Parsed};
 use crate::plan::{self, Node};
 use crate::source::{CompileError, Issue, Source};
@@ -102,6 +102,7 @@ impl Program {
     /// Fails if the expression has no value for these variables, or if it costs too much.
     pub fn evaluate<'a>(&self, bindings: &Bindings<'a>, budget: &mut Budget) -> Outcome<'a> {
         let mut evaluator = Evaluator::new(bindings);
+        evaluator.cost_max = evaluator.cost_max.min(budget.remaining);
         let outcome = stack::for_height(self.0.height, || evaluator.eval(&self.0.plan));
         budget.spend(evaluator.cost.saturating_add(bindings.defined.take_cost()))?;
         outcome
@@ -160,6 +161,11 @@ impl Budget {
         Self {
             remaining: MATCH_CONDITIONS_COST,
         }
+    }
+
+    /// Creates the budget of all selectors of a request for one device.
+    pub fn for_device() -> Self {
+        Self { remaining: DEVICE_COST }
     }
 
     /// Returns the cost units that are left.

@@ -300,6 +300,8 @@ pub const DECIDED_REQUEST_SECONDS: i64 = 3_600;
 pub const PENDING_REQUEST_SECONDS: i64 = 86_400;
 /// Maximum bytes of an expression about a device. Value of Kubernetes.
 pub const DEVICE_EXPRESSION_BYTES: usize = 10 << 10;
+/// Maximum number of such expressions in one claim. Each is compiled when the claim is written.
+pub const CLAIM_SELECTORS: usize = 256;
 /// Maximum number of pods that can use a claim to devices. Value of Kubernetes.
 pub const CLAIM_USERS: usize = 256;
 /// Maximum number of devices that a claim can have. Value of Kubernetes.

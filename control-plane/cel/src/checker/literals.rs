@@ -10,10 +10,11 @@ use crate::value::Value;
 use crate::work::Work;
 
 /// Reports the errors of literals in a tree.
-pub(super) fn validate(expr: &Expr, positions: &[u32], types: &[Type], issues: &mut Vec<Issue>) {
+pub(super) fn validate(expr: &Expr, positions: &[u32], types: &[Type], regex_bytes: usize, issues: &mut Vec<Issue>) {
     Validator {
         positions,
         types,
+        regex_bytes,
         issues,
     }
     .expression(expr, false);
@@ -22,6 +23,7 @@ pub(super) fn validate(expr: &Expr, positions: &[u32], types: &[Type], issues: &
 struct Validator<'c> {
     positions: &'c [u32],
     types: &'c [Type],
+    regex_bytes: usize,
     issues: &'c mut Vec<Issue>,
 }
 
@@ -70,7 +72,7 @@ impl Validator<'_> {
         let is_valid = match (function, value) {
             ("duration" | "timestamp", _) => library::function(function)
                 .is_some_and(|found| (found.implementation)(std::slice::from_ref(value), &Work::default()).is_ok()),
-            ("matches", Value::String(pattern)) => re2::compile(pattern).is_ok(),
+            ("matches", Value::String(pattern)) => re2::compile_bounded(pattern, self.regex_bytes).is_ok(),
             _ => true,
         };
         if !is_valid {

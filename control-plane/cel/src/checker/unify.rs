@@ -4,9 +4,6 @@ use std::sync::Arc;
 
 use crate::types::Type;
 
-/// Maximum number of steps. Types can grow much faster than the expression.
-const STEPS_MAX: u32 = 20_000_000;
-
 /// Solutions of type variables.
 #[derive(Debug, Default)]
 pub(super) struct Unifier {
@@ -14,9 +11,17 @@ pub(super) struct Unifier {
     /// Variables with their previous solutions, since the last decision.
     changes: Vec<(u32, Option<Type>)>,
     steps: u32,
+    steps_max: u32,
 }
 
 impl Unifier {
+    pub(super) fn new(steps_max: u32) -> Self {
+        Self {
+            steps_max,
+            ..Self::default()
+        }
+    }
+
     /// Creates variables. Returns the number of the first one.
     pub(super) fn new_variables(&mut self, count: u32) -> u32 {
         let first = self.solutions.len();
@@ -26,7 +31,7 @@ impl Unifier {
 
     /// Returns true if the types are too large to be compared. All further results are meaningless.
     pub(super) fn is_exhausted(&self) -> bool {
-        self.steps > STEPS_MAX
+        self.steps > self.steps_max
     }
 
     fn step(&mut self) -> bool {

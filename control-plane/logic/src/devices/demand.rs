@@ -6,6 +6,7 @@ use std::{
 };
 
 use prost::Message;
+use trireme_cel::Budget;
 use trireme_proto::{
     api::{
         core::v1::{Namespace, Taint, Toleration},
@@ -214,9 +215,10 @@ pub(super) fn search(criteria: &ExactDeviceRequest, inventory: &Inventory) -> Su
     let (mut found, mut problem) = (Vec::new(), None);
     for (place, offer) in inventory.offers().enumerate() {
         let device = DeviceValue::new(&offer.slice.driver, offer.device);
+        let mut budget = Budget::for_device();
         // An expression can lack a value for the devices of one driver and select those of another.
         let is_selected = selectors.iter().try_fold(true, |all, selector| {
-            Ok::<bool, String>(all && selector.selects(&device)?)
+            Ok::<bool, String>(all && selector.selects(&device, &mut budget)?)
         });
         match is_selected {
             Ok(true) if suits(criteria, offer) => found.push(place),

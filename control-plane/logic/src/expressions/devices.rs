@@ -20,7 +20,7 @@ static DECLARATIONS: LazyLock<Declarations> = LazyLock::new(|| {
     ];
     let fields = fields.map(|(name, field_type)| (name.to_owned(), field_type));
     let device = ObjectType::new("kubernetes.DRADevice", fields.into());
-    Declarations::new().with(DEVICE, Type::Object(device))
+    Declarations::new().untrusted().with(DEVICE, Type::Object(device))
 });
 
 /// A compiled expression about a device.
@@ -54,11 +54,14 @@ impl DeviceSelector {
     ///
     /// # Errors
     /// Returns a message for users if the expression has no value for this device.
-    pub(crate) fn selects(&self, device: &DeviceValue) -> Result<bool, String> {
+    pub(crate) fn selects(&self, device: &DeviceValue, budget: &mut Budget) -> Result<bool, String> {
         let mut bindings = Bindings::new();
         bindings.bind(DEVICE, device.0.clone());
-        let value = self.0.evaluate(&bindings, &mut Budget::for_object());
-        let value = value.map_err(|error| error.to_string())?;
+        let value = self.0.evaluate(&bindings, budget);
+        let value = value.map_err(|error| match budget.remaining() {
+            0 => "the selectors are too costly to evaluate; use fewer loops".to_owned(),
+            _ => error.to_string(),
+        })?;
         value
             .as_bool()
             .ok_or_else(|| "the expression did not evaluate to a boolean".to_owned())
@@ -174,12 +177,32 @@ mod tests {
                 Some(false),
             ),
             ("has(device.attributes['unknown.example.com'].size)", Some(false)),
+            ("lists.range(10).all(a, a >= 0)", Some(true)),
+            // This is too costly.
+            ("lists.range(100).all(a, lists.range(100).all(b, a + b >= 0))", None),
             // There is no such attribute.
             ("device.attributes['gpu.example.com'].size == 1", None),
         ] {
             let selector = DeviceSelector::compile(expression).unwrap();
-            assert_eq!(selector.selects(&device).ok(), expected, "{expression}");
+            assert_eq!(
+                selector.selects(&device, &mut Budget::for_device()).ok(),
+                expected,
+                "{expression}"
+            );
         }
+    }
+
+    #[test]
+    fn an_expression_must_be_cheap_to_compile() {
+        let large_types = format!("[0]{} == []", ".map(a, {a: a})".repeat(16));
+        assert!(
+            DeviceSelector::compile(&large_types)
+                .unwrap_err()
+                .contains("too complex")
+        );
+        let pattern = "device.driver.matches('^[a-z.]{1,200}$')";
+        assert!(DeviceSelector::compile(pattern).is_ok());
+        assert!(DeviceSelector::compile(&[pattern; 230].join("||")).is_err());
     }
 
     #[test]

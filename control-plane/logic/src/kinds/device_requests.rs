@@ -11,7 +11,7 @@ use super::volumes::driver_name;
 use crate::{
     expressions::devices::DeviceSelector as Expression,
     field_error::FieldErrors,
-    limits::{DEVICE_ALTERNATIVES, DEVICE_REQUESTS, DEVICE_SETTINGS_BYTES, DEVICES_PER_CLAIM},
+    limits::{CLAIM_SELECTORS, DEVICE_ALTERNATIVES, DEVICE_REQUESTS, DEVICE_SETTINGS_BYTES, DEVICES_PER_CLAIM},
     validation::{names, one_of, quantities, report},
 };
 
@@ -62,6 +62,12 @@ fn set_operators(tolerations: &mut [DeviceToleration]) {
 
 /// Validates what a claim asks for.
 pub(super) fn validate(devices: &DeviceClaim, errors: &mut FieldErrors) {
+    let count: usize = devices.requests.iter().map(count_selectors).sum();
+    if count > CLAIM_SELECTORS {
+        let problem = format!("{count} selectors: must have at most {CLAIM_SELECTORS} together");
+        errors.field("requests", |errors| errors.forbidden(problem));
+        return;
+    }
     let mut names = BTreeSet::new();
     errors.field("requests", |errors| {
         limit(devices.requests.len(), DEVICE_REQUESTS, errors);
@@ -98,6 +104,15 @@ pub(super) fn validate(devices: &DeviceClaim, errors: &mut FieldErrors) {
             });
         }
     });
+}
+
+fn count_selectors(request: &DeviceRequest) -> usize {
+    let exact = request.exactly.iter().map(|exactly| exactly.selectors.len());
+    let alternatives = request
+        .first_available
+        .iter()
+        .map(|alternative| alternative.selectors.len());
+    exact.chain(alternatives).sum()
 }
 
 fn limit(count: usize, most: usize, errors: &mut FieldErrors) {
@@ -282,4 +297,16 @@ pub(super) fn validate_configuration(configuration: Option<&DeviceConfiguration>
             }
         });
     });
+}
+
+#[cfg(test)]
+#[test]
+fn a_claim_has_few_selectors() {
+    let mut claim = DeviceClaim::default();
+    claim.requests.push(DeviceRequest::default());
+    let exactly = claim.requests[0].exactly.get_or_insert_default();
+    exactly.selectors.resize(CLAIM_SELECTORS + 1, DeviceSelector::default());
+    let mut errors = FieldErrors::default();
+    validate(&claim, &mut errors);
+    assert_eq!(errors.into_errors().len(), 1);
 }
