@@ -11,7 +11,7 @@ use super::{
     attackers::{Caller, cluster, token_of},
     *,
 };
-use crate::limits::USER_VALIDITY_DEFAULT;
+use crate::limits::{TENANT_STREAMS_MAX, USER_VALIDITY_DEFAULT};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const POD: &str = "/api/v1/namespaces/shop/pods/busy";
@@ -106,6 +106,21 @@ async fn streams_end_with_their_permission() {
     }
     let frames = timeout(PATIENCE, frames.collect::<Vec<_>>()).await.expect("an end");
     assert!(format!("{frames:?}").contains("forbidden"), "{frames:?}");
+}
+
+#[tokio::test]
+async fn a_surplus_command_is_refused_before_it_runs() {
+    let server = cluster().await;
+    let spec = json!({"nodeName": "n1", "containers": [{"name": ENDLESS, "image": "web:1"}]});
+    let pod = json!({"metadata": {"name": "busy"}, "spec": spec});
+    as_admin(&server, "POST /api/v1/namespaces/shop/pods", &pod).await;
+    let mut idle = Vec::new();
+    for _ in 0..TENANT_STREAMS_MAX {
+        idle.push(open(&server, "/portforward", SPDY, 101).await);
+    }
+    // The command is missing, so an attempt to run it would give 400.
+    open(&server, "/exec?stdout=1", WEBSOCKET, 429).await;
+    drop(idle);
 }
 
 #[tokio::test]

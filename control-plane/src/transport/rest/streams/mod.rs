@@ -28,7 +28,7 @@ use self::{
 };
 use super::{Asked, RestService, logs::LogPieces, query::Query};
 use crate::{
-    auth::{Budget, CallerBudgets, PermissionEnd, RawRequest, RequestPermit, Subresource, Verb},
+    auth::{Budget, CallerBudgets, PermissionEnd, RawRequest, RequestPermit, Slot, Subresource, Verb},
     handlers::{PodOnNode, PodPorts, review_connection},
     limits::{BODY_RETRY, TENANT_STREAMS_MAX, TENANT_WEBSOCKET_BYTES, UNFINISHED_SHARES},
     status::ApiError,
@@ -87,7 +87,8 @@ impl RestService {
         action: Action,
         end: PermissionEnd,
     ) -> Result<Response, ApiError> {
-        // Refuse an unknown protocol before the command runs.
+        // Refuse a surplus connection and an unknown protocol before the command runs.
+        let slot = admit_connection(asked)?;
         match offer {
             Offer::WebSocket { protocols, .. } => {
                 let chosen = choose(protocols, ChannelProtocol::NAMES)?;
@@ -95,7 +96,7 @@ impl RestService {
                 let node = pod.open(&*self.nodes, self.environment(), action).await?;
                 let node = node.until(end.clone());
                 let budget = message_budget(asked);
-                take_over(asked, offer, chosen, end, move |connection| {
+                take_over(asked, offer, chosen, end, slot, move |connection| {
                     command::over_websocket(connection, protocol, node, budget)
                 })
             }
@@ -105,7 +106,7 @@ impl RestService {
                 let streams = standard_streams(&asked.query);
                 let node = pod.open(&*self.nodes, self.environment(), action).await?;
                 let node = node.until(end.clone());
-                take_over(asked, offer, chosen, end, move |connection| {
+                take_over(asked, offer, chosen, end, slot, move |connection| {
                     command::over_spdy(connection, version, streams, node)
                 })
             }
@@ -114,25 +115,26 @@ impl RestService {
 }
 
 fn forward_ports(asked: &Asked<'_>, offer: &Offer, ports: PodPorts, end: PermissionEnd) -> Result<Response, ApiError> {
+    let slot = admit_connection(asked)?;
     let ports = Arc::new(ports);
     match offer {
         Offer::WebSocket { protocols, .. } => {
             let chosen = choose(protocols, ChannelProtocol::NAMES_FOR_PORTS)?;
             let budget = message_budget(asked);
             if chosen == Some(PORTS_OVER_SPDY) {
-                return take_over(asked, offer, chosen, end, move |connection| {
+                return take_over(asked, offer, chosen, end, slot, move |connection| {
                     ports::over_tunnel(connection, ports, budget)
                 });
             }
             let protocol = ChannelProtocol::of(chosen);
             let wanted = ports::parse(asked.query.all("ports"))?;
-            take_over(asked, offer, chosen, end, move |connection| {
+            take_over(asked, offer, chosen, end, slot, move |connection| {
                 ports::over_websocket(connection, protocol, ports, wanted, budget)
             })
         }
         Offer::Spdy { protocols } => {
             let chosen = choose(protocols, &[PORT_FORWARD])?;
-            take_over(asked, offer, chosen, end, move |connection| {
+            take_over(asked, offer, chosen, end, slot, move |connection| {
                 ports::over_spdy(connection, ports)
             })
         }
@@ -155,8 +157,9 @@ pub(super) fn send_log(
     let (Offer::WebSocket { protocols, .. } | Offer::Spdy { protocols }) = offer;
     let chosen = choose(protocols, LogProtocol::NAMES)?;
     let protocol = LogProtocol::of(chosen);
+    let slot = admit_connection(asked)?;
     let budget = message_budget(asked);
-    take_over(asked, offer, chosen, end, move |connection| {
+    take_over(asked, offer, chosen, end, slot, move |connection| {
         log::over_websocket(connection, protocol, pieces, budget)
     })
 }
@@ -165,12 +168,20 @@ fn message_budget(asked: &Asked<'_>) -> Arc<Budget> {
     MESSAGES.of_tenant(asked.permit.identity())
 }
 
+/// Counts a new connection of the caller.
+fn admit_connection(asked: &Asked<'_>) -> Result<Slot, ApiError> {
+    let message = "too many requests: too many connections into pods are open; close some";
+    let slot = CONNECTIONS.of_tenant(asked.permit.identity()).slot();
+    slot.ok_or_else(|| ApiError::too_many_requests(message, BODY_RETRY))
+}
+
 /// Answers that the protocol changes, and serves the session afterwards.
 fn take_over<F>(
     asked: &Asked<'_>,
     offer: &Offer,
     protocol: Option<&str>,
     end: PermissionEnd,
+    slot: Slot,
     session: impl FnOnce(Taken) -> F + Send + 'static,
 ) -> Result<Response, ApiError>
 where
@@ -179,10 +190,6 @@ where
     let extensions = &asked.parts.extensions;
     let (Some(upgrade), Some(handover)) = (extensions.get::<OnUpgrade>(), extensions.get::<Handover>()) else {
         return Err(ApiError::bad_request("streams into pods need HTTP/1.1"));
-    };
-    let Some(slot) = CONNECTIONS.of_tenant(asked.permit.identity()).slot() else {
-        let message = "too many requests: too many connections into pods are open; close some";
-        return Err(ApiError::too_many_requests(message, BODY_RETRY));
     };
     let mut response = Response::new(Body::empty());
     offer.accept(protocol, &mut response);
