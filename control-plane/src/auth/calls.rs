@@ -25,9 +25,9 @@ const SERVICES: &[(&str, &[Role])] = &[
     ("trireme.v1.Backups", ADMINS),
     ("trireme.v1.Drills", ADMINS),
     // These return static data, but a stream holds memory for as long as its caller wants.
-    ("grpc.health.v1.Health", IDENTIFIED),
-    ("grpc.reflection.v1.ServerReflection", IDENTIFIED),
-    ("grpc.reflection.v1alpha.ServerReflection", IDENTIFIED),
+    ("grpc.health.v1.Health", OPERATORS),
+    ("grpc.reflection.v1.ServerReflection", OPERATORS),
+    ("grpc.reflection.v1alpha.ServerReflection", OPERATORS),
 ];
 
 /// The method that probes call, without credentials.
@@ -190,6 +190,7 @@ mod tests {
             ("/trireme.v1.NodeAgent/Session", false),
             ("/trireme.v1.NodeAgent/CreatePodToken", false),
             ("/trireme.peer.v1.Peer/Append", false),
+            ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", false),
         ] {
             assert_eq!(Caller::authorize(&user, path).is_ok(), expected, "{path}");
         }
@@ -222,10 +223,10 @@ mod tests {
             ),
             ("/trireme.peer.v1.Peer/Append", [false, true, false, false]),
             ("/grpc.health.v1.Health/Check", [true, true, true, true]),
-            ("/grpc.health.v1.Health/Watch", [true, true, true, false]),
+            ("/grpc.health.v1.Health/Watch", [true, true, false, false]),
             (
                 "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
-                [true, true, true, false],
+                [true, true, false, false],
             ),
             ("/trireme.v1.Resources/Unheard", [false, false, false, false]),
             ("/other.Service/Method", [false, false, false, false]),

@@ -20,13 +20,14 @@ use tokio::{
     time::Instant,
 };
 use tokio_rustls::TlsAcceptor;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::{io::InspectReader, sync::CancellationToken, task::TaskTracker};
 use tower::ServiceExt;
 use trireme_store::{FastPath, flow_control};
 
 use super::{
     activity::Activity,
     authority::Lenient,
+    backlog::Backlog,
     body::{BodySender, Budgets, Paced, PortBudgets},
     coalescing_stream::coalesce,
     connections::{ConnectionSlots, CountedConnection, origin_of},
@@ -41,6 +42,9 @@ use crate::{
     peers::{Partition, PartitionedStream},
     pki::TrustedRoots,
 };
+
+/// Calls of nodes whose data waits for a user. It does not count, because the user could make the server close the node's connection.
+const PACED_BY_USERS: [&str; 2] = ["/trireme.v1.NodeAgent/SendLogs", "/trireme.v1.NodeAgent/ServeStream"];
 
 /// Clients that may connect to a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -445,6 +449,13 @@ async fn serve_requests(
     };
     let is_trusted = own.as_ref().is_some_and(|own| Arc::ptr_eq(own, &port.trusted));
     let unsent = (!is_trusted).then(|| UnsentResponses::new(own.clone(), stalled.clone()));
+    let backlog = (!is_trusted).then(|| Backlog::new(own.clone(), stalled.clone()));
+    let reading = backlog.clone();
+    let stream = InspectReader::new(stream, move |bytes: &[u8]| {
+        if let Some(backlog) = &reading {
+            backlog.receive(bytes.len());
+        }
+    });
     let budgets = Budgets([
         Budget::new(bounds.connection_bytes),
         own.unwrap_or_else(|| Arc::clone(&port.trusted)),
@@ -461,6 +472,9 @@ async fn serve_requests(
         let body = Paced::new(body, &head, budgets.clone(), bounds.message);
         // HTTP/1.1 has one response at a time.
         let unsent = unsent.clone().filter(|_| head.version == Version::HTTP_2);
+        let backlog = backlog
+            .clone()
+            .filter(|_| head.version == Version::HTTP_2 && !PACED_BY_USERS.contains(&head.uri.path()));
         let sender = head.extensions.get::<BodySender>().cloned();
         let request = Request::from_parts(head, body);
         let (router, direct, stalled) = (router.clone(), direct.clone(), on_stall.clone());
@@ -471,7 +485,13 @@ async fn serve_requests(
                     FastPath::Response(answer) => Ok(release_room(answer.map(Body::new), &stalled)),
                     FastPath::Passed(request) => route(router, request.map(Body::new), connection, &stalled).await,
                 },
-                None => route(router, request.map(Body::new), connection, &stalled).await,
+                None => {
+                    let request = request.map(|body| match backlog {
+                        Some(backlog) => backlog.count(Body::new(body), sender.clone()),
+                        None => Body::new(body),
+                    });
+                    route(router, request, connection, &stalled).await
+                }
             };
             let answer = match unsent {
                 Some(unsent) => answer.map(|answer| unsent.count(answer, sender.as_ref())),

@@ -7,6 +7,7 @@ mod activity;
 mod audit;
 mod authentication;
 mod authority;
+mod backlog;
 mod body;
 mod browser;
 mod coalescing_stream;

@@ -271,8 +271,10 @@ impl RestService {
     /// Builds a response with one object, and its memory reservation.
     fn shown(&self, asked: &Asked<'_>, form: &Form, code: StatusCode, outcome: &Outcome) -> Result<Response, ApiError> {
         let body = form.whole(Shown::from(outcome), true)?;
-        let room = self.registry.room(&asked.permit, body.len())?;
         let mut response = asked.response_options.whole(code, form.accepted.format, body)?;
+        // Indentation can make an object many times larger.
+        let bytes = hyper::body::Body::size_hint(response.body()).lower() as usize;
+        let room = self.registry.room(&asked.permit, bytes)?;
         if let Some(room) = room {
             trireme_store::flow_control::attach_reservation_http(&mut response, room);
         }
