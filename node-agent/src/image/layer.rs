@@ -202,9 +202,9 @@ impl<W: Write> LayerWriter<W> {
         self.archive.append_link(&mut header, path, target)
     }
 
-    /// Makes `path` another name of a file that the layer already has.
-    pub(crate) fn hard_link(&mut self, path: &Path, existing: &Path) -> io::Result<()> {
-        let mut header = FileAttributes::of_root(0o644).header(EntryType::Link, 0);
+    /// Makes `path` another name of a file that the layer already has. containerd gives the file the link's `attributes`.
+    pub(crate) fn hard_link(&mut self, path: &Path, attributes: FileAttributes, existing: &Path) -> io::Result<()> {
+        let mut header = attributes.header(EntryType::Link, 0);
         self.archive.append_link(&mut header, path, existing)
     }
 
@@ -313,4 +313,28 @@ fn blob_path(digest: &str) -> String {
 fn descriptor(media_type: &str, content: &[u8]) -> Value {
     let digest = format!("sha256:{}", hex::encode(Sha256::digest(content)));
     json!({ "mediaType": media_type, "digest": digest, "size": content.len() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hard_link_has_the_attributes_of_its_file() {
+        let attributes = FileAttributes {
+            mode: 0o750,
+            user: 7,
+            group: 8,
+        };
+        let mut writer = LayerWriter::new(Vec::new());
+        writer.file(Path::new("a"), attributes, 0, io::empty()).unwrap();
+        writer.hard_link(Path::new("b"), attributes, Path::new("a")).unwrap();
+        let layer = writer.into_memory().unwrap();
+        let mut archive = tar::Archive::new(layer.open().unwrap());
+        let link = archive.entries().unwrap().nth(1).unwrap().unwrap();
+        let header = link.header();
+        assert!(header.entry_type().is_hard_link());
+        assert_eq!(header.mode().unwrap(), 0o750);
+        assert_eq!((header.uid().unwrap(), header.gid().unwrap()), (7, 8));
+    }
 }

@@ -267,7 +267,7 @@ fn write_entry<R: Read>(
     }
     let target = entry.link_name()?.map(PathBuf::from).unwrap_or_default();
     if kind.is_hard_link() {
-        return files.hard_link(&path, &relative(&target));
+        return files.hard_link(&path, attributes, &relative(&target));
     }
     // A package can still have a link that became a directory, such as /lib.
     if kind.is_symlink() && files.tree().find(&path) != Some(&Entry::Directory) {

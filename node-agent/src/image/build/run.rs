@@ -284,7 +284,7 @@ impl Root {
             } else if metadata.is_symlink() {
                 files.symbolic_link(path, &std::fs::read_link(&place)?)?;
             } else if let Some(existing) = written.get(&metadata.ino()) {
-                files.hard_link(path, existing)?;
+                files.hard_link(path, attributes, existing)?;
             } else if metadata.is_file() {
                 files.file(path, attributes, metadata.len(), std::fs::File::open(&place)?)?;
                 written.insert(metadata.ino(), path);

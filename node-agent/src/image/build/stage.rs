@@ -323,10 +323,15 @@ impl Files<'_> {
     }
 
     /// Makes `path` another name of a file that this layer has.
-    pub(super) fn hard_link(&mut self, path: &Path, existing: &Path) -> Result<(), Problem> {
+    pub(super) fn hard_link(
+        &mut self,
+        path: &Path,
+        attributes: FileAttributes,
+        existing: &Path,
+    ) -> Result<(), Problem> {
         let existing = self.tree.place(existing)?;
         let place = self.place(path)?;
-        self.writer.hard_link(&place, &existing)?;
+        self.writer.hard_link(&place, attributes, &existing)?;
         self.tree.add(&place, Entry::File);
         Ok(())
     }
