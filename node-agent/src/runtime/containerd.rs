@@ -466,6 +466,9 @@ sandbox_image = "{PAUSE_IMAGE}"
 restrict_oom_score_adj = {restrict}
 # Device plugins can name devices of the container device interface. Versions before 1.7 ignore this.
 enable_cdi = true
+# Users other than root may open ports below 1024 and ping, in a pod's own network. This is the default from version 2.0 on.
+enable_unprivileged_ports = true
+enable_unprivileged_icmp = true
 # A command that leaves a process in the background keeps its output open. Versions before 1.7 wait for that.
 drain_exec_sync_io_timeout = "{drain}s"
 # Below /run/netns, a later `ip netns add` would hide the namespaces of running pods.
@@ -542,6 +545,7 @@ mod tests {
             "runtimes.crun.options]\nBinaryName = \"/usr/bin/crun\"",
             "runtimes.runsc]\nruntime_type = \"io.containerd.runsc.v1\"\n\n[plugins",
             "drain_exec_sync_io_timeout = \"5s\"",
+            "\nenable_unprivileged_ports = true\nenable_unprivileged_icmp = true\n",
         ] {
             assert!(text.contains(part), "{part} is missing:\n{text}");
         }
