@@ -263,6 +263,8 @@ pub(crate) const DNS_UDP_BYTES_MAX: u16 = 1_232;
 pub(crate) const DNS_QUERIES_MAX: usize = 4_096;
 /// The part of them that one client can have.
 pub(crate) const DNS_QUERIES_PER_CLIENT_MAX: usize = 512;
+/// The part that one client can have while half of them are taken. The rest is then enough for all pods of a node.
+pub(crate) const DNS_QUERIES_PER_CLIENT_MIN: usize = 8;
 /// DNS connections that wait to be accepted.
 pub(crate) const DNS_TCP_BACKLOG: u32 = 256;
 /// Timeout of an idle DNS connection.

@@ -1,14 +1,13 @@
 //! Tells load balancers whether this node has ready endpoints of a service, on the service's health-check port.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinSet;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
 use trireme_proto::v1::NetworkService;
 
 use super::plan::services::LocalNodes;
@@ -17,7 +16,7 @@ use super::state::{Changes, Key, NetworkState};
 /// Longest request head that is read.
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Requests to one port that are answered at the same time.
+/// Requests to one port that are answered at the same time. A further one ends the oldest, so that idle clients block no others.
 const REQUESTS_MAX: usize = 64;
 /// A port that another program uses is tried again after this time.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -105,23 +104,25 @@ async fn serve(port: u16, service: (String, String), ready: watch::Receiver<usiz
         }
         tokio::time::sleep(BIND_RETRY_DELAY).await;
     };
-    let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
+    let mut open: VecDeque<AbortHandle> = VecDeque::new();
     let mut requests = JoinSet::new();
     loop {
         while requests.try_join_next().is_some() {}
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
-            return;
-        };
         let Ok((stream, _)) = listener.accept().await else {
             // Such as too many open files: others must end first.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
         let answer = answer(&service, *ready.borrow());
-        requests.spawn(async move {
-            let _permit = permit;
+        open.retain(|request| !request.is_finished());
+        if open.len() >= REQUESTS_MAX
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
+        }
+        open.push_back(requests.spawn(async move {
             let _ = tokio::time::timeout(REQUEST_TIMEOUT, respond(stream, &answer)).await;
-        });
+        }));
     }
 }
 
@@ -198,6 +199,11 @@ mod tests {
         assert!(
             answer.contains("\r\nX-Load-Balancing-Endpoint-Weight: 2\r\n") && answer.contains(r#""localEndpoints":2"#)
         );
+        let mut idle = Vec::new();
+        for _ in 0..=REQUESTS_MAX {
+            idle.push(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.unwrap());
+        }
+        assert_eq!(idle[0].read(&mut [0]).await.unwrap(), 0, "the oldest is closed");
         checks.update(&state_with(&[cases::C]), &all, &local);
         assert!(get(port).await.starts_with("HTTP/1.1 503 "));
         // Connections still go to pods that end, but the load balancer must look for other nodes.

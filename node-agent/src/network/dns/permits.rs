@@ -28,7 +28,12 @@ impl Permits {
     pub(super) fn take(&self, client: IpAddr) -> Option<Permit> {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let own = counts.by_client.get(&client).copied().unwrap_or(0);
-        if counts.all >= limits::DNS_QUERIES_MAX || own >= limits::DNS_QUERIES_PER_CLIENT_MAX {
+        let part = if counts.all < limits::DNS_QUERIES_MAX / 2 {
+            limits::DNS_QUERIES_PER_CLIENT_MAX
+        } else {
+            limits::DNS_QUERIES_PER_CLIENT_MIN
+        };
+        if counts.all >= limits::DNS_QUERIES_MAX || own >= part {
             return None;
         }
         counts.all += 1;
@@ -55,12 +60,13 @@ impl Drop for Permit {
 fn a_client_gets_only_its_part() {
     let permits = Permits::default();
     let take_all = |last: u8| -> Vec<Permit> { std::iter::from_fn(|| permits.take([10, 0, 0, last].into())).collect() };
-    let taken: Vec<Vec<Permit>> = (0..100).map(take_all).collect();
+    let taken: Vec<Vec<Permit>> = (0..=255).map(take_all).collect();
     assert_eq!(
         [taken[0].len(), taken[1].len()],
         [limits::DNS_QUERIES_PER_CLIENT_MAX; 2]
     );
-    assert_eq!(taken.iter().map(Vec::len).sum::<usize>(), limits::DNS_QUERIES_MAX);
+    assert_eq!(taken[255].len(), limits::DNS_QUERIES_PER_CLIENT_MIN);
+    assert!(taken.iter().map(Vec::len).sum::<usize>() <= limits::DNS_QUERIES_MAX);
     drop(taken);
     assert!(permits.0.lock().unwrap().by_client.is_empty());
     assert_eq!(take_all(0).len(), limits::DNS_QUERIES_PER_CLIENT_MAX);
