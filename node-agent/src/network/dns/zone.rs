@@ -259,7 +259,9 @@ fn ready_endpoints(service: &NetworkService) -> impl Iterator<Item = &NetworkEnd
 /// The host name of an endpoint below its service: its own one, or its address with dashes.
 fn host_of(endpoint: &NetworkEndpoint) -> String {
     if endpoint.hostname.is_empty() {
-        endpoint.address.replace(['.', ':'], "-")
+        // A host name cannot end with a dash.
+        let end = if endpoint.address.ends_with(':') { "0" } else { "" };
+        endpoint.address.replace(['.', ':'], "-") + end
     } else {
         endpoint.hostname.to_lowercase()
     }
@@ -538,6 +540,15 @@ mod tests {
         ] {
             assert_eq!(found(&state, name), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn the_name_of_an_address_ends_with_a_digit() {
+        let endpoint = NetworkEndpoint {
+            address: "fd00:1::".into(),
+            ..NetworkEndpoint::default()
+        };
+        assert_eq!(host_of(&endpoint), "fd00-1--0");
     }
 
     #[test]
