@@ -331,7 +331,7 @@ async fn responses_behind_a_closed_window_are_limited() {
         ..Bounds::default()
     };
     let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
-    let io = TokioIo::new(super::access::connect(&server, None).await);
+    let io = TokioIo::new(access::connect(&server, None).await);
     let mut builder = http2::Builder::new(TokioExecutor::new());
     let (mut sender, driver) = builder
         .initial_stream_window_size(1)
