@@ -696,6 +696,9 @@ pub const RECONCILES_CONCURRENT: usize = 64;
 /// Number of reconciles after which the controllers let other tasks run.
 pub const RECONCILES_PER_TURN: usize = 128;
 
+/// Computing time of reconciles after which the controllers let other tasks run, and other namespaces go first.
+pub const RECONCILE_TIME_SLICE: Duration = Duration::from_millis(20);
+
 /// Maximum number of concurrent writes of one reconcile or scheduling pass.
 pub const LOOP_WRITES_CONCURRENT: usize = 128;
 
@@ -705,6 +708,9 @@ pub const SCHEDULING_PASS_PODS: usize = 1_000;
 /// Default number of events that the leader's loops store per second, and at once after a quiet time. Others are
 /// dropped, so that events do not delay other writes.
 pub const LOOP_EVENTS_PER_SECOND: u32 = 200;
+
+/// Maximum size of the message of such an event, in bytes. The rest is cut off: messages quote the input of users.
+pub const LOOP_EVENT_MESSAGE_MAX_BYTES: usize = 8 << 10;
 
 /// Maximum number of events that are stored concurrently.
 pub const LOOP_EVENTS_CONCURRENT: usize = 64;
@@ -720,6 +726,10 @@ pub const WORLD_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Size at which an assignment message is complete, in bytes. Agents accept 64 MiB.
 pub const ASSIGNMENTS_MESSAGE_BYTES: usize = 48 << 20;
+/// Maximum size of the ConfigMaps and Secrets of one namespace that a node receives, in bytes. Further ones come without content.
+pub const ASSIGNED_CONFIGURATION_BYTES: usize = 128 << 20;
+/// Size with which each of their keys counts beside its name and value, in bytes.
+pub const ASSIGNED_KEY_BYTES: usize = 128;
 
 /// The OpenAPI documents are generated at most once in this time. Many custom kinds can come at once.
 pub const OPENAPI_PERIOD: Duration = Duration::from_secs(1);

@@ -28,6 +28,9 @@ pub use scalars::{InvalidDuration, InvalidIntOrPercent, InvalidTime, JsonSchema,
 pub use trireme::{peer, v1};
 pub use typed_object::TypedObject;
 
+/// Annotation of a ConfigMap or Secret that a node receives without its content. The value is the reason.
+pub const WITHHELD_ANNOTATION: &str = "trireme.io/withheld";
+
 /// Descriptors of all services and messages except etcd's, without comments, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 

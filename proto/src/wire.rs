@@ -1,72 +1,132 @@
 //! Inspects encoded messages with their schema before they are decoded (I9).
 
+use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-use crate::limits::MESSAGES_MAX;
-use crate::schema::{FieldSchema, JsonForm, MessageSchema, Shape};
+use crate::api::meta::v1::{IntOrString, MicroTime, Quantity, RawExtension, Time};
+use crate::json::{check_depth, is_canonical};
+use crate::limits::{MESSAGES_MAX, RAW_JSON_OBJECTS_MAX};
+use crate::schema::{FieldSchema, JsonForm, MessageSchema, Shape, json_schema};
 
 /// Field number of the value in a map entry.
 const MAP_VALUE: u32 = 2;
 
+/// Field number of the second alternative, in a message that has a JSON schema or something else.
+const SECOND_ALTERNATIVE: u32 = 2;
+
 /// Maximum inspected nesting. The decoder refuses more.
 const DEPTH_MAX: usize = 100;
 
-/// Error: a message contains too many others.
+/// Reason why a message must not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there are more than {MESSAGES_MAX} objects in it")]
-pub struct TooManyMessages;
+pub enum InvalidMessage {
+    /// It contains too many others.
+    #[error("there are more than {MESSAGES_MAX} objects in it")]
+    TooManyMessages,
+    /// Its raw JSON contains too many objects and lists.
+    #[error("its embedded JSON has more than {RAW_JSON_OBJECTS_MAX} objects and lists")]
+    TooMuchJson,
+    /// A value of this type has no JSON form, or clients cannot read it.
+    #[error("it has an invalid value of the type {0}")]
+    Value(&'static str),
+}
 
-/// Refuses a message that contains more than [`MESSAGES_MAX`] others. The decoder reports invalid bytes.
+/// Refuses a message that contains more than [`MESSAGES_MAX`] others, or a value that JSON cannot express, such as a time
+/// in the year 10,000. One stored object with such a value would break all lists of its kind. The decoder reports
+/// invalid bytes.
 ///
 /// # Errors
-/// [`TooManyMessages`].
-pub fn check_messages(schema: &'static MessageSchema, bytes: &[u8]) -> Result<(), TooManyMessages> {
-    let mut counter = Counter { messages: 0 };
+/// The first reason found.
+pub fn check_messages(schema: &'static MessageSchema, bytes: &[u8]) -> Result<(), InvalidMessage> {
+    let mut inspector = Inspector::default();
     // The decoder also stops at the first invalid byte.
-    let _ = counter.message(schema, bytes, DEPTH_MAX);
-    if counter.messages > MESSAGES_MAX {
-        Err(TooManyMessages)
-    } else {
-        Ok(())
-    }
+    let _ = inspector.message(schema, bytes, DEPTH_MAX);
+    inspector.refusal.map_or(Ok(()), Err)
 }
 
-struct Counter {
+/// Walks through a message. Its methods return `None` at invalid bytes and after a refusal.
+#[derive(Default)]
+struct Inspector {
     messages: usize,
+    raw_objects: usize,
+    refusal: Option<InvalidMessage>,
 }
 
-impl Counter {
-    /// Counts a message and all messages in it. Returns `None` if it is invalid or the limit is exceeded.
+impl Inspector {
+    fn require(&mut self, holds: bool, refusal: InvalidMessage) -> Option<()> {
+        if !holds {
+            self.refusal = self.refusal.or(Some(refusal));
+        }
+        holds.then_some(())
+    }
+
+    /// Inspects a message whose JSON is an object of its fields.
     fn message(&mut self, schema: &'static MessageSchema, mut bytes: &[u8], depth: usize) -> Option<()> {
         self.messages += 1;
-        if depth == 0 || self.messages > MESSAGES_MAX {
-            return None;
-        }
+        self.require(self.messages <= MESSAGES_MAX, InvalidMessage::TooManyMessages)?;
+        let depth = depth.checked_sub(1)?;
         while !bytes.is_empty() {
             let WireField { number, content, .. } = WireField::take(&mut bytes)?;
             if let Some(value) = content
                 && let Some(field) = field_of(schema, number)
-                && let Some(inner) = object_of(field)
+                && let Some(inner) = field.message()
             {
                 if field.shape == Shape::Map {
-                    self.entry(inner, value, depth - 1)?;
+                    self.values(inner, value, depth, |number| number == MAP_VALUE)?;
                 } else {
-                    self.message(inner, value, depth - 1)?;
+                    self.value(inner, value, depth)?;
                 }
             }
         }
         Some(())
     }
 
-    /// Counts the messages in the value of a map entry.
-    fn entry(&mut self, schema: &'static MessageSchema, mut bytes: &[u8], depth: usize) -> Option<()> {
+    /// Inspects the fields for which `has_type` holds as messages of one type.
+    fn values(
+        &mut self,
+        schema: &'static MessageSchema,
+        mut bytes: &[u8],
+        depth: usize,
+        has_type: fn(u32) -> bool,
+    ) -> Option<()> {
         while !bytes.is_empty() {
             let WireField { number, content, .. } = WireField::take(&mut bytes)?;
-            if let Some(value) = content.filter(|_| number == MAP_VALUE) {
-                self.message(schema, value, depth)?;
+            if let Some(value) = content.filter(|_| has_type(number)) {
+                self.value(schema, value, depth)?;
             }
         }
         Some(())
+    }
+
+    /// Inspects a message of any form.
+    fn value(&mut self, schema: &'static MessageSchema, bytes: &[u8], depth: usize) -> Option<()> {
+        let is_valid = match schema.form {
+            // The decoder does not look into JSON schemas, so it would go on after invalid bytes in one.
+            JsonForm::Object if std::ptr::eq(schema, json_schema()) => self.message(schema, bytes, depth).is_some(),
+            JsonForm::Object => return self.message(schema, bytes, depth),
+            JsonForm::SchemaOrList => return self.values(json_schema(), bytes, depth, |_| true),
+            JsonForm::SchemaOrBool => {
+                return self.values(json_schema(), bytes, depth, |number| number == SECOND_ALTERNATIVE);
+            }
+            JsonForm::SchemaOrNames => {
+                return self.values(json_schema(), bytes, depth, |number| number != SECOND_ALTERNATIVE);
+            }
+            JsonForm::DateTime if schema.name == "Time" => Time::decode(bytes).ok()?.to_rfc3339().is_ok(),
+            JsonForm::DateTime => MicroTime::decode(bytes).ok()?.to_rfc3339().is_ok(),
+            JsonForm::Quantity => Quantity::decode(bytes).ok()?.amount().is_ok(),
+            // The types are integer and string.
+            JsonForm::IntOrString => matches!(IntOrString::decode(bytes).ok()?.r#type, 0 | 1),
+            JsonForm::Any => {
+                // All messages with this JSON form have the same fields.
+                let raw = RawExtension::decode(bytes).ok()?.raw;
+                self.raw_objects += raw.iter().filter(|byte| matches!(**byte, b'{' | b'[')).count();
+                self.require(self.raw_objects <= RAW_JSON_OBJECTS_MAX, InvalidMessage::TooMuchJson)?;
+                let parses = || check_depth(&raw).is_ok() && serde_json::from_slice::<serde_json::Value>(&raw).is_ok();
+                raw.is_empty() || is_canonical(&raw) || parses()
+            }
+            JsonForm::Duration | JsonForm::Strings => true,
+        };
+        self.require(is_valid, InvalidMessage::Value(schema.name))
     }
 }
 
@@ -113,8 +173,7 @@ impl<'b> WireField<'b> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
-    use prost::Message;
-
+    use super::InvalidMessage::TooManyMessages;
     use super::*;
     use crate::api::core::v1::{Container, Pod, PodSpec};
     use crate::json;
@@ -137,7 +196,7 @@ mod tests {
         format!(r#"{{"spec":{{"containers":[{containers}]}}}}"#)
     }
 
-    fn check(bytes: &[u8]) -> Result<(), TooManyMessages> {
+    fn check(bytes: &[u8]) -> Result<(), InvalidMessage> {
         check_messages(schema::kind("", "v1", "Pod").unwrap(), bytes)
     }
 
@@ -162,6 +221,62 @@ mod tests {
         ];
         assert_eq!(check(&[&group[..], &others, &many].concat()), Err(TooManyMessages));
         assert!(Pod::decode([&group[..], &others].concat().as_slice()).is_ok());
+    }
+
+    /// Puts a value into nested fields. The outermost one comes first.
+    fn below(numbers: &[u32], value: Vec<u8>) -> Vec<u8> {
+        numbers.iter().rev().fold(value, |value, number| {
+            let mut outer = Vec::new();
+            prost::encoding::bytes::encode(*number, &value, &mut outer);
+            outer
+        })
+    }
+
+    /// Returns the field numbers for a path of JSON names.
+    fn numbers(mut message: &'static MessageSchema, path: &str) -> Vec<u32> {
+        let mut numbers = Vec::new();
+        for name in path.split('.') {
+            let field = message.field(name).unwrap();
+            numbers.push(field.number);
+            numbers.extend((field.shape == Shape::Map).then_some(MAP_VALUE));
+            message = field.message().unwrap();
+        }
+        numbers
+    }
+
+    #[test]
+    fn values_without_json_are_refused() {
+        let of_pod = schema::kind("", "v1", "Pod").unwrap();
+        let one = |path: &str, value: Vec<u8>| check(&below(&numbers(of_pod, path), value));
+        let time = |seconds: i64| one("status.startTime", Time::from_unix_seconds(seconds).encode_to_vec());
+        assert_eq!(time(0), Ok(()));
+        assert_eq!(time(1 << 40), Err(InvalidMessage::Value("Time")));
+        let quantity = |text: &str| one("spec.overhead", Quantity { string: text.into() }.encode_to_vec());
+        assert_eq!(quantity("1Gi"), Ok(()));
+        assert_eq!(quantity("lots"), Err(InvalidMessage::Value("Quantity")));
+        let raw = |text: &str| one("metadata.managedFields.fieldsV1", below(&[1], text.as_bytes().to_vec()));
+        assert_eq!(raw(r#"{ "f:a": {} }"#), Ok(()));
+        assert_eq!(raw("{"), Err(InvalidMessage::Value("FieldsV1")));
+        let nested = |depth: usize| raw(&("[".repeat(depth) + &"]".repeat(depth)));
+        assert_eq!(nested(crate::limits::JSON_DEPTH_MAX), Ok(()));
+        assert_eq!(
+            nested(crate::limits::JSON_DEPTH_MAX + 1),
+            Err(InvalidMessage::Value("FieldsV1"))
+        );
+        let many = "{".repeat(RAW_JSON_OBJECTS_MAX + 1);
+        assert_eq!(raw(&many), Err(InvalidMessage::TooMuchJson));
+    }
+
+    #[test]
+    fn json_schemas_are_counted_everywhere() {
+        let items = below(&[SECOND_ALTERNATIVE], Vec::new()).repeat(MESSAGES_MAX);
+        let many = below(&numbers(json_schema(), "items"), items);
+        assert_eq!(check_messages(json_schema(), &many), Err(TooManyMessages));
+        let broken = below(&numbers(json_schema(), "not"), vec![0xff]);
+        assert_eq!(
+            check_messages(json_schema(), &broken),
+            Err(InvalidMessage::Value("JSONSchemaProps"))
+        );
     }
 
     #[test]

@@ -51,6 +51,11 @@ pub const FIELD_MANAGER_BYTES: usize = 128;
 pub const ANNOTATIONS_SIZE_BYTES: usize = 256 << 10;
 /// Maximum number of owners of an object. The garbage collector reads all of them again for each one that is gone.
 pub const OWNER_REFERENCES: usize = 1_000;
+/// Maximum size in bytes of the selector of a workload or a disruption budget. Controllers compare it with every pod of its
+/// namespace.
+pub const POD_SELECTOR_BYTES: usize = 8 << 10;
+/// Maximum number of metrics of an autoscaler. Each is computed from all pods of the target.
+pub const AUTOSCALER_METRICS: usize = 100;
 /// Maximum number of claim templates of a StatefulSet. Each pod gets a claim for each of them.
 pub const CLAIM_TEMPLATES: usize = 256;
 /// Maximum size in bytes of a StatefulSet's selector, times its claim templates. Each claim gets the selector's labels.
@@ -178,6 +183,14 @@ pub const SCHEDULING_RULES_BYTES: usize = 128 * 1024;
 /// Maximum number of a pod's volumes and `subPath` mounts together, and of the mounts of one container. Linux allows 100,000
 /// mounts for all pods of a node.
 pub const POD_MOUNTS: usize = 800;
+/// Maximum number of a pod's containers, with init and ephemeral ones. Each takes memory of the agent and the runtime.
+pub const POD_CONTAINERS: usize = 256;
+/// Maximum number of different ConfigMaps and Secrets that a pod names. Servers look them up at each change on its node.
+pub const POD_CONFIGURATIONS: usize = 1_000;
+/// Maximum number of bounds and defaults in the LimitRanges of a namespace, times the containers of a pod.
+pub const LIMIT_RANGE_CHECKS: usize = 50_000;
+/// Maximum number of a quota's scopes, scope expressions and their values together. Each object is compared with all.
+pub const QUOTA_SCOPE_TERMS: usize = 1_000;
 /// Maximum number of rules about restarts of a container.
 pub const RESTART_RULES: usize = 20;
 /// Minimum seconds for which a pod may ask for a certificate.
@@ -247,6 +260,8 @@ pub const DISRUPTED_POD_MEMORY_SECONDS: i64 = 120;
 pub const WRITES_PER_RECONCILE: usize = 500;
 /// Size in bytes, as Protobuf, at which one reconcile makes no further objects from a template. The next one continues.
 pub const COPIES_PER_RECONCILE_BYTES: usize = 1 << 20;
+/// Size in bytes, as Protobuf, of the objects that one reconcile writes, from which it leaves further writes to the next one.
+pub const WRITTEN_PER_RECONCILE_BYTES: usize = 8 << 20;
 /// Maximum number of events of one type in one reconcile. Further ones are summarized in one event.
 pub const EVENTS_PER_RECONCILE: usize = 10;
 /// Maximum number of addresses of a pool that are looked at for a free one.
@@ -261,6 +276,9 @@ pub const DEVICE_RESOURCES_PER_NODE: usize = 128;
 pub const ADDRESSES_PER_ENDPOINTS: usize = 1000;
 /// Maximum number of endpoints that the control plane puts in one EndpointSlice.
 pub const MANAGED_ENDPOINTS_PER_SLICE: usize = 100;
+/// Number of a service's ports, times the ways in which its pods number the named target ports, from which further pods get no
+/// endpoints. Each way needs a slice with all ports.
+pub const SERVICE_PORT_COPIES: usize = 250_000;
 /// Maximum number of objects in a circle of owners that the garbage collector reports.
 pub const OWNER_CIRCLE_OBJECTS: usize = 32;
 /// Lifetime in seconds of an event after its last occurrence.
@@ -310,6 +328,10 @@ pub const DEVICES_PER_CLAIM: usize = 32;
 pub const DEVICE_REQUESTS: usize = 32;
 /// Maximum number of alternatives of a request for devices. Value of Kubernetes.
 pub const DEVICE_ALTERNATIVES: usize = 8;
+/// Maximum number of characters of an expression's error. All pods of a group repeat it.
+pub const DEVICE_ERROR_CHARACTERS: usize = 256;
+/// Maximum number of tolerations of a request for devices. Value of Kubernetes.
+pub const DEVICE_TOLERATIONS: usize = 16;
 /// Maximum number of devices in a slice. Value of Kubernetes.
 pub const DEVICES_PER_SLICE: usize = 128;
 /// Maximum number of attributes and capacities of a device. Value of Kubernetes.
@@ -333,12 +355,21 @@ pub const FINISHED_PODS: usize = 12_500;
 pub const FINISHED_PODS_CHECK_SECONDS: i64 = 20;
 /// A quota is recomputed after this many seconds, even without a change.
 pub const QUOTA_RECOUNT_SECONDS: i64 = 300;
+/// Maximum size in bytes of the distinct peers with a namespace selector in the network policies of one namespace. Every server
+/// compares them with every pod. Further peers select no pod.
+pub const CLUSTER_PEERS_BYTES: usize = 256 << 10;
+/// The same for peers with only a pod selector.
+pub const NAMESPACE_PEERS_BYTES: usize = 2 << 20;
+/// Smallest size in bytes that is counted for one peer.
+pub const PEER_MIN_BYTES: usize = 256;
 /// Removed items of the network state that are remembered for agents which are behind. Items are a few hundred bytes.
 pub const NETWORK_REMOVALS_KEPT: usize = 10_000;
 /// Maximum number of reasons in the explanation of a pod that fits on no node. Further ones are counted.
 pub const EXPLAINED_REASONS_MAX: usize = 8;
 /// Maximum number of names in one sentence of an explanation. Further ones are counted.
 pub const EXPLAINED_NAMES_MAX: usize = 5;
+/// Maximum number of ports that are shown with the address of an endpoint.
+pub const EXPLAINED_PORTS_MAX: usize = 32;
 /// Maximum number of steps of a forecast. In a step, each controller reconciles its keys once, the scheduler runs a pass, or
 /// pods start and end. An ordered StatefulSet needs four steps for each pod.
 pub const FORECAST_STEPS: usize = 10_000;
@@ -348,6 +379,8 @@ pub const OWNERS_FOLLOWED: usize = 10;
 pub const MOVES_AT_ONCE: usize = 2;
 /// Maximum number of pods that one pass of the rebalancing controller compares nodes for.
 pub const MOVES_CONSIDERED: usize = 200;
+/// Maximum size in bytes of the affinity, tolerations and topology spread constraints of a pod that is moved, as Protobuf.
+pub const MOVED_RULES_BYTES: usize = 4 << 10;
 /// Seconds until the rebalancing controller looks again. Pods that the scheduler has not judged for so long do not hold up
 /// moves.
 pub const MOVES_RETRY_SECONDS: i64 = 60;
@@ -373,6 +406,34 @@ pub const SHAPES: usize = 128;
 pub const TOPOLOGIES: usize = 64;
 /// Maximum number of nodes that one scheduling pass judges, counted again for each shape of pods. It takes about 25 ms.
 pub const NODES_JUDGED_PER_PASS: usize = 250_000;
+/// Maximum size in bytes of the distinct affinity terms of one namespace's running pods. Further terms affect no other pod.
+pub const RUNNING_TERMS_BYTES: usize = 1 << 20;
+/// Smallest size in bytes that is counted for one term.
+pub const TERM_MIN_BYTES: usize = 256;
+/// Number of times that a term about other namespaces counts. Their pods pay for it.
+pub const FOREIGN_TERM_FACTOR: usize = 8;
+/// Bytes of a running pod's terms that a pass reads at no charge to its namespace.
+pub const FREE_TERMS_BYTES: usize = 2 << 10;
+/// Charged bytes of terms after which a pass reads no further running pod of a namespace.
+pub const READ_TERMS_BYTES: usize = 4 << 20;
+/// Milliseconds for which an explanation schedules pods. It describes their reasons for as long again.
+pub const EXPLANATION_MS: u64 = 1_000;
+/// Maximum number of missing resources that are named for one node. All pods of a group repeat them.
+pub const SHORTAGES_PER_NODE: usize = 16;
+/// Milliseconds after which a scheduling pass begins no further attempt. Changes of the world wait for a pass.
+pub const SCHEDULING_PASS_MS: u64 = 100;
+/// Milliseconds after which the attempt to schedule a pod or a group is given up. Each node adds one.
+pub const ATTEMPT_MS: u64 = 500;
+/// Number of refusals up to which such a pod is tried again without a change of the cluster. The server may have been busy.
+pub const COSTLY_ATTEMPTS: u32 = 3;
+/// Milliseconds that the scheduler may take for each pod that gets a node or room, at no charge to its namespace.
+pub const FREE_ATTEMPT_MS: u64 = 5;
+/// Milliseconds of charges in one pass from which the pods of a namespace rest.
+pub const REST_CHARGE_MS: u64 = 25;
+/// Milliseconds of rest for each charged one.
+pub const REST_MS_PER_CHARGED_MS: u64 = 3;
+/// Longest rest in milliseconds. It is multiplied by the number of resting namespaces.
+pub const REST_MAX_MS: u64 = 10_000;
 /// Number of judged nodes that the search for victims on one node counts as.
 pub const NODES_JUDGED_PER_VICTIM_SEARCH: usize = 50;
 /// Maximum number of pods that one scheduling pass tries, and that it wakes.

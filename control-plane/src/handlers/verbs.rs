@@ -117,10 +117,10 @@ impl From<(Scale, Stored)> for Written {
 /// Notes a sent object or patch for the audit record, if the policy wants it.
 fn note_sent(permit: &RequestPermit, body: &Bytes, encoding: Encoding) {
     let value = || match encoding {
-        Encoding::Json => serde_json::from_slice(body).ok(),
+        Encoding::Json => trireme_logic::json::parse(body).ok(),
         Encoding::Protobuf => {
-            let object = permit.request().ops().from_protobuf(body.clone()).ok()?;
-            object.to_json_value().ok()
+            let decoded = Decoded::decode(permit, body.clone(), encoding, Validation::Ignore).ok()?;
+            decoded.object().to_json_value().ok()
         }
     };
     permit.identity().note(|notes| notes.set_sent(value));

@@ -288,7 +288,9 @@ enum Grace {
 fn grace_period(object: &dyn Object, requested: Option<i64>) -> Grace {
     let meta = object.metadata();
     // Kinds without graceful deletion wait only for their finalizers.
-    let wanted = object.graceful_deletion_seconds(requested).unwrap_or(0).max(0);
+    let wanted = object.graceful_deletion_seconds(requested).unwrap_or(0);
+    // A pod can ask for any period. A time after the year 9999 has no JSON, and would break all lists of pods.
+    let wanted = wanted.clamp(0, limits::GRACE_PERIOD_MAX_SECONDS);
     match (meta.deletion_timestamp.is_some(), meta.deletion_grace_period_seconds) {
         (false, _) => Grace::Seconds(wanted),
         // A repeated deletion can only shorten the time.

@@ -22,7 +22,7 @@ thread_local! {
 /// Returns true if a text is one JSON value exactly as `serde_json` writes it: without spaces, with sorted and unique
 /// keys, and with minimal escapes. Also returns false for some rare canonical texts: with fractions, very large
 /// numbers, or control characters.
-pub(super) fn is_canonical(text: &[u8]) -> bool {
+pub(crate) fn is_canonical(text: &[u8]) -> bool {
     if text.len() > KNOWN_BYTES_MAX {
         return is_canonical_as_read(text);
     }

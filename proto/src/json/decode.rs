@@ -106,7 +106,7 @@ fn finish<T>(result: Result<T, serde_json::Error>, context: Context) -> Result<D
 }
 
 /// Refuses deep nesting before the recursive parser runs. The parser reports invalid JSON.
-fn check_depth(text: &[u8]) -> Result<(), DecodeError> {
+pub(crate) fn check_depth(text: &[u8]) -> Result<(), DecodeError> {
     let mut depth = 0_usize;
     let mut in_string = false;
     let mut bytes = text.iter();

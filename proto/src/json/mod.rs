@@ -22,5 +22,7 @@ pub use message::{JsonMessage, deserialize_message, serialize_message};
 pub use transcode::{TranscodeError, transcode};
 pub use value::JsonValue;
 
+pub(crate) use canonical::is_canonical;
+pub(crate) use decode::check_depth;
 pub(crate) use message::{impl_serde, read, read_optional, write, write_always};
 pub(crate) use untyped::to_protobuf;

@@ -105,6 +105,8 @@ struct Reader<'t> {
     number: usize,
     /// Anchored nodes of the current document.
     anchors: HashMap<usize, (Value, Extent)>,
+    /// Size of the values in `anchors`. An anchor inside another one is copied for both.
+    anchored: Extent,
     aliases: usize,
     /// Size of the current document so far.
     used: Extent,
@@ -128,6 +130,7 @@ impl<'t> Reader<'t> {
             has_two_booleans: false,
             number: 1,
             anchors: HashMap::new(),
+            anchored: Extent::default(),
             aliases: 0,
             used: Extent::default(),
             duplicates: Vec::new(),
@@ -166,6 +169,7 @@ impl<'t> Reader<'t> {
             return Err(self.error(None, format!("there are more than {most} documents")));
         }
         self.anchors.clear();
+        self.anchored = Extent::default();
         (self.aliases, self.used) = (0, Extent::default());
         let first = self.next()?;
         let node = self.node(first, 0)?;
@@ -225,6 +229,11 @@ impl<'t> Reader<'t> {
             _ => return Err(self.error(Some(&span), "a value is expected here")),
         };
         if let Some(id) = anchor {
+            self.anchored.nodes += node.extent.nodes;
+            self.anchored.bytes += node.extent.bytes;
+            if self.bounds.check(&self.anchored).is_err() {
+                return Err(self.error(Some(&span), "its nested anchors are too large"));
+            }
             self.anchors.insert(id, (node.value.clone(), node.extent));
         }
         Ok(node)

@@ -371,6 +371,24 @@ async fn some_namespaces_stay() {
 }
 
 #[tokio::test]
+async fn the_grace_of_a_pod_ends_at_a_time_that_json_can_show() {
+    let harness = Harness::new().await;
+    let mut pod = mk_pod("web");
+    let spec = pod.spec.get_or_insert_default();
+    spec.termination_grace_period_seconds = Some(i64::MAX);
+    spec.node_name = "n1".into();
+    harness.create(pod).await.expect("created");
+    let deleted = delete(&harness, "pods", "web", DeleteOptions::default()).await;
+    let stored = deleted.expect("marked").stored;
+    stored.to_json().expect("JSON");
+    let meta = stored.object().expect("decodes").metadata();
+    assert_eq!(
+        meta.deletion_grace_period_seconds,
+        Some(crate::limits::GRACE_PERIOD_MAX_SECONDS)
+    );
+}
+
+#[tokio::test]
 async fn grace_has_bounds() {
     let harness = Harness::new().await;
     bound_pod(&harness, "web").await;

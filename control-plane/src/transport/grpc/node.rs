@@ -515,7 +515,7 @@ struct OnlyPhase {
     phase: String,
 }
 
-/// Decodes the status of a pod. One with more messages than an object can have would fill the memory, and keeps only its phase.
+/// Decodes the status of a pod. One that would fill the memory, or that has a value without JSON, keeps only its phase.
 fn decode_status(bytes: Bytes) -> Result<PodStatus, prost::DecodeError> {
     let of_status = schema::kind("", "v1", "Pod").and_then(|pod| pod.field("status")?.message());
     if of_status.is_none_or(|of_status| check_messages(of_status, &bytes).is_ok()) {

@@ -154,6 +154,14 @@ fn bounds_are_met_exactly() {
 }
 
 #[test]
+fn values_are_counted_for_each_anchor_around_them() {
+    let items = "x,".repeat(40);
+    assert!(one(&format!("&a [&b [{items}x]]")).is_ok());
+    let error = one(&format!("&a [&b [&c [{items}x]]]")).expect_err("three copies");
+    assert_eq!(error.reason, "its nested anchors are too large");
+}
+
+#[test]
 fn aliases_of_aliases_are_counted_as_often_as_they_repeat() {
     let bounds = Bounds { aliases: 100, ..BOUNDS };
     let mut bomb = "a0: &a0 [x,x,x,x]\n".to_owned();
