@@ -80,9 +80,12 @@ impl Patch {
         if text.len() > limits::PATCH_SIZE_BYTES {
             return Err(PatchError::TooLarge(text.len()));
         }
-        let (document, twice) = json::parse_last_wins(text).map_err(PatchError::Unreadable)?;
+        let (mut document, twice) = json::parse_last_wins(text).map_err(PatchError::Unreadable)?;
         if patch_type != PatchType::Json {
             must_be_object(&document)?;
+        }
+        if patch_type == PatchType::Merge {
+            drop_nulls_in_lists(&mut document, false);
         }
         Ok(Self {
             patch_type,
@@ -134,6 +137,22 @@ pub fn apply(
     Patch::read(patch_type, patch)?.apply(schema, current)
 }
 
+/// Removes the null members of objects in lists. Kubernetes does so in a merge patch, although the RFC keeps them.
+fn drop_nulls_in_lists(value: &mut Value, is_in_list: bool) {
+    match value {
+        Value::Array(items) => {
+            for item in items {
+                drop_nulls_in_lists(item, true);
+            }
+        }
+        Value::Object(fields) => fields.retain(|_, member| {
+            drop_nulls_in_lists(member, is_in_list);
+            !(is_in_list && member.is_null())
+        }),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
 fn must_be_object(patch: &Value) -> Result<&Map<String, Value>, PatchError> {
     patch
         .as_object()
@@ -165,6 +184,15 @@ mod tests {
             &json!({"a": 1, "b": {"d": 1}}),
         );
         check_merge(&json!({"a": {"x": 1}}), &json!({"a": "text"}), &json!({"a": "text"}));
+    }
+
+    #[test]
+    fn merge_patches_drop_null_members_in_lists() {
+        check_merge(
+            &json!({"a": [1]}),
+            &json!({"a": [null, {"b": null, "c": {"d": null}}]}),
+            &json!({"a": [null, {"c": {}}]}),
+        );
     }
 
     #[test]

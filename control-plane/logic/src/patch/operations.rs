@@ -1,10 +1,15 @@
 //! Applies JSON patches (RFC 6902) one operation at a time, with limits for each.
 //!
+//! Kubernetes accepts more than the RFC, and clients and webhooks rely on that:
+//!
+//! - A missing `value` is null. So is a missing member of an object, except for `remove` and `move`.
+//! - A negative index counts from the end of its list.
+//! - A path starts at its first slash, and a `~` that starts no escape is a plain character.
+//!
 //! Repeated `copy` operations can double an object each time. So the total size of all copies and the depth of an
 //! inserted value are checked before each operation (invariant I9). An insertion or removal shifts the rest of its list,
 //! so the shifted items are counted too.
 
-use json_patch::{CopyOperation, MoveOperation, PatchErrorKind, PatchOperation};
 use serde_json::Value;
 
 use super::PatchError;
@@ -12,88 +17,209 @@ use crate::{json, limits};
 
 /// Applies the operations to a copy of the object.
 pub(super) fn apply(current: &Value, patch: Value) -> Result<Value, PatchError> {
-    let Value::Array(operations) = patch else {
-        return Err(PatchError::Malformed("it must be a list of operations".into()));
+    let operations = match patch {
+        Value::Array(operations) => operations,
+        // Go encodes a list without operations as null.
+        Value::Null => Vec::new(),
+        _ => return Err(PatchError::Malformed("it must be a list of operations".into())),
     };
     if operations.len() > limits::PATCH_OPERATIONS {
         return Err(PatchError::TooManyOperations(operations.len()));
     }
-    let mut patched = current.clone();
-    let (mut copied_bytes, mut shifted_items) = (0, 0);
-    for (index, operation) in operations.into_iter().enumerate() {
-        let operation: PatchOperation = serde_json::from_value(operation)
-            .map_err(|error| PatchError::Malformed(format!("operation {index}: {error}")))?;
-        bound(&patched, &operation, &mut copied_bytes)?;
-        if let PatchOperation::Move(moved) = &operation {
-            shifted_items += items_from(&patched, moved.from.as_str());
-        }
-        // This is a copy, so an error in the middle has no effect.
-        json_patch::patch_unsafe(&mut patched, std::slice::from_ref(&operation)).map_err(|error| {
-            let why = describe(index, &operation, &error.kind);
-            if matches!(error.kind, PatchErrorKind::TestFailed) {
-                PatchError::TestFailed(why)
-            } else {
-                PatchError::DoesNotApply(why)
-            }
-        })?;
-        // Counted afterwards, because the removal of a `move` can change the list that its path refers to.
-        if !matches!(operation, PatchOperation::Replace(_) | PatchOperation::Test(_)) {
-            shifted_items += items_from(&patched, operation.path().as_str());
-        }
-        if shifted_items > limits::PATCH_SHIFTED_ITEMS {
+    let mut patching = Patching {
+        object: current.clone(),
+        copied_bytes: 0,
+        shifted_items: 0,
+    };
+    for (index, mut operation) in operations.into_iter().enumerate() {
+        let value = operation.get_mut("value").map(Value::take).unwrap_or_default();
+        patching
+            .run(&operation, value)
+            .map_err(|error| located(error, index, &operation))?;
+        if patching.shifted_items > limits::PATCH_SHIFTED_ITEMS {
             return Err(PatchError::Malformed(format!(
                 "its operations shift more than {} list items; replace the whole list",
                 limits::PATCH_SHIFTED_ITEMS
             )));
         }
     }
-    Ok(patched)
+    Ok(patching.object)
 }
 
-/// Returns the number of items from a path to the end of its list; 0 if the path names no list item.
-fn items_from(object: &Value, path: &str) -> usize {
-    let (parent, index) = path.rsplit_once('/').unwrap_or_default();
-    match (object.pointer(parent), index.parse::<usize>()) {
-        (Some(Value::Array(items)), Ok(index)) => items.len().saturating_sub(index),
-        _ => 0,
-    }
+/// An object under a patch, with the cost of the operations so far.
+struct Patching {
+    object: Value,
+    copied_bytes: usize,
+    shifted_items: usize,
 }
 
-/// Rejects an operation that would make the object too large or too deep.
-fn bound(object: &Value, operation: &PatchOperation, copied_bytes: &mut usize) -> Result<(), PatchError> {
-    let inserted = match operation {
-        PatchOperation::Add(add) => Some(&add.value),
-        PatchOperation::Replace(replace) => Some(&replace.value),
-        // Measuring the depth reads the whole value, so a move to a deeper place counts as a copy.
-        PatchOperation::Move(moved) if moved.path.tokens().count() <= moved.from.tokens().count() => None,
-        PatchOperation::Move(MoveOperation { from, .. }) | PatchOperation::Copy(CopyOperation { from, .. }) => {
-            let source = object.pointer(from.as_str());
-            *copied_bytes += source.map_or(0, json::value_size);
-            if *copied_bytes > limits::PATCH_COPIED_BYTES {
-                return Err(PatchError::CopiesTooMuch);
+impl Patching {
+    fn run(&mut self, operation: &Value, value: Value) -> Result<(), PatchError> {
+        let path = steps(operation, "path")?;
+        match operation["op"].as_str() {
+            Some("add") => {
+                check_depth(&path, &value)?;
+                self.add(&path, value)
             }
-            source
+            Some("remove") => self.remove(&path).map(drop),
+            Some("replace") => {
+                check_depth(&path, &value)?;
+                if let Ok(present) = find(&mut self.object, &path) {
+                    *present = value;
+                    return Ok(());
+                }
+                read(&mut self.object, &path)?;
+                self.add(&path, value)
+            }
+            Some("move") => {
+                let from = steps(operation, "from")?;
+                let moved = self.remove(&from)?;
+                // Measuring the depth reads the whole value, so a move to a deeper place counts as a copy.
+                if path.len() > from.len() {
+                    count_copy(&mut self.copied_bytes, &moved)?;
+                    check_depth(&path, &moved)?;
+                }
+                self.add(&path, moved)
+            }
+            Some("copy") => {
+                let source = read(&mut self.object, &steps(operation, "from")?)?;
+                count_copy(&mut self.copied_bytes, source)?;
+                check_depth(&path, source)?;
+                let copy = source.clone();
+                self.add(&path, copy)
+            }
+            Some("test") => {
+                if *read(&mut self.object, &path)? == value {
+                    Ok(())
+                } else {
+                    Err(PatchError::TestFailed("value did not match".into()))
+                }
+            }
+            _ => Err(PatchError::Malformed(
+                "`op` must be add, remove, replace, move, copy or test".into(),
+            )),
         }
-        PatchOperation::Remove(_) | PatchOperation::Test(_) => None,
-    };
-    let depth = operation.path().tokens().count() + inserted.map_or(0, json::value_depth);
-    if depth > limits::JSON_DEPTH {
-        Err(PatchError::ResultTooDeep)
-    } else {
+    }
+
+    fn add(&mut self, path: &[String], value: Value) -> Result<(), PatchError> {
+        let Some((last, parents)) = path.split_last() else {
+            self.object = value;
+            return Ok(());
+        };
+        match find(&mut self.object, parents)? {
+            Value::Object(fields) => {
+                fields.insert(last.clone(), value);
+            }
+            Value::Array(items) if last == "-" => items.push(value),
+            Value::Array(items) => {
+                let index = index_among(last, items.len() + 1)?;
+                self.shifted_items += items.len() - index;
+                items.insert(index, value);
+            }
+            _ => return Err(missing(last)),
+        }
         Ok(())
     }
+
+    fn remove(&mut self, path: &[String]) -> Result<Value, PatchError> {
+        let (last, parents) = path.split_last().ok_or_else(|| missing(""))?;
+        match find(&mut self.object, parents)? {
+            Value::Object(fields) => fields.remove(last).ok_or_else(|| missing(last)),
+            Value::Array(items) => {
+                let index = index_among(last, items.len())?;
+                self.shifted_items += items.len() - index;
+                Ok(items.remove(index))
+            }
+            _ => Err(missing(last)),
+        }
+    }
 }
 
-fn describe(index: usize, operation: &PatchOperation, why: &PatchErrorKind) -> String {
-    let verb = match operation {
-        PatchOperation::Add(_) => "add",
-        PatchOperation::Remove(_) => "remove",
-        PatchOperation::Replace(_) => "replace",
-        PatchOperation::Move(_) => "move",
-        PatchOperation::Copy(_) => "copy",
-        PatchOperation::Test(_) => "test",
+/// Returns the names and indexes of the path in a field of an operation.
+fn steps(operation: &Value, field: &str) -> Result<Vec<String>, PatchError> {
+    let Some(path) = operation[field]
+        .as_str()
+        .filter(|path| path.is_empty() || path.contains('/'))
+    else {
+        return Err(PatchError::Malformed(format!(
+            "`{field}` must be a path, such as /spec/replicas"
+        )));
     };
-    format!("operation {index}, {verb} {:?}: {why}", operation.path().as_str())
+    if path.matches('/').count() > limits::JSON_DEPTH {
+        return Err(PatchError::ResultTooDeep);
+    }
+    let escaped = path.split('/').skip(1);
+    Ok(escaped.map(|step| step.replace("~1", "/").replace("~0", "~")).collect())
+}
+
+/// Returns the value at a path, which must exist.
+fn find<'v>(object: &'v mut Value, path: &[String]) -> Result<&'v mut Value, PatchError> {
+    path.iter().try_fold(object, |value, step| match value {
+        Value::Object(fields) => fields.get_mut(step).ok_or_else(|| missing(step)),
+        Value::Array(items) => {
+            let index = index_among(step, items.len())?;
+            Ok(&mut items[index])
+        }
+        _ => Err(missing(step)),
+    })
+}
+
+/// Returns the value at a path. A missing member of an existing object is null.
+fn read<'v>(object: &'v mut Value, path: &[String]) -> Result<&'v Value, PatchError> {
+    let Some((last, parents)) = path.split_last() else {
+        return Ok(&*object);
+    };
+    let parent: &Value = find(object, parents)?;
+    match parent {
+        Value::Object(_) => Ok(&parent[last.as_str()]),
+        Value::Array(items) => Ok(&items[index_among(last, items.len())?]),
+        _ => Err(missing(last)),
+    }
+}
+
+/// Returns the index that a step names among so many places.
+fn index_among(step: &str, places: usize) -> Result<usize, PatchError> {
+    let index = match step.parse::<isize>() {
+        Ok(index) if index < 0 => places.checked_add_signed(index),
+        Ok(index) => Some(index.unsigned_abs()),
+        Err(_) => None,
+    };
+    index.filter(|index| *index < places).ok_or_else(|| missing(step))
+}
+
+fn count_copy(copied_bytes: &mut usize, value: &Value) -> Result<(), PatchError> {
+    *copied_bytes += json::value_size(value);
+    if *copied_bytes > limits::PATCH_COPIED_BYTES {
+        return Err(PatchError::CopiesTooMuch);
+    }
+    Ok(())
+}
+
+fn check_depth(path: &[String], value: &Value) -> Result<(), PatchError> {
+    if path.len() + json::value_depth(value) > limits::JSON_DEPTH {
+        return Err(PatchError::ResultTooDeep);
+    }
+    Ok(())
+}
+
+fn missing(step: &str) -> PatchError {
+    PatchError::DoesNotApply(format!("{step:?} does not exist"))
+}
+
+/// Adds the operation to its error.
+fn located(error: PatchError, index: usize, operation: &Value) -> PatchError {
+    let verb = operation["op"].as_str().unwrap_or_default();
+    let place = format!("operation {index}, {verb} {}", operation["path"]);
+    match error {
+        PatchError::Malformed(why) => PatchError::Malformed(format!("{place}: {why}")),
+        PatchError::DoesNotApply(why) => PatchError::DoesNotApply(format!("{place}: {why}")),
+        PatchError::TestFailed(why) => PatchError::TestFailed(format!("{place}: {why}")),
+        PatchError::TooLarge(_)
+        | PatchError::Unreadable(_)
+        | PatchError::TooManyOperations(_)
+        | PatchError::CopiesTooMuch
+        | PatchError::ResultTooDeep => error,
+    }
 }
 
 #[cfg(test)]
@@ -115,6 +241,57 @@ mod tests {
         ]);
         let expected = json!({"spec": {"replicas": 3}, "ports": [{"port": 80}, {"port": 81}]});
         assert_eq!(apply(&current, patch).expect("applies"), expected);
+    }
+
+    #[test]
+    fn missing_members_and_values_are_null() {
+        let current = json!({"labels": {}, "list": [], "none": null});
+        let one = |operation: Value| apply(&current, Value::Array(vec![operation]));
+        let labels = |operation: Value| one(operation).expect("applies")["labels"].clone();
+        assert_eq!(
+            labels(json!({"op": "replace", "path": "/labels/a", "value": "b"})),
+            json!({"a": "b"})
+        );
+        assert_eq!(labels(json!({"op": "add", "path": "/labels/a"})), json!({"a": null}));
+        assert_eq!(
+            labels(json!({"op": "copy", "from": "/b", "path": "/labels/a"})),
+            json!({"a": null})
+        );
+        assert_eq!(
+            labels(json!({"op": "test", "path": "/labels/a", "value": null})),
+            json!({})
+        );
+        let differs = one(json!({"op": "test", "path": "/labels/a", "value": "b"}));
+        assert!(matches!(differs, Err(PatchError::TestFailed(_))));
+        for (op, path) in [
+            ("replace", "/absent/a"),
+            ("replace", "/list/0"),
+            ("replace", "/list/-"),
+            ("test", "/absent/a"),
+            ("add", "/none/a"),
+            ("remove", "/labels/a"),
+            ("move", "/labels/a"),
+        ] {
+            let failed = one(json!({"op": op, "from": "/absent", "path": path}));
+            assert!(matches!(failed, Err(PatchError::DoesNotApply(_))), "{op} {path}");
+        }
+        assert_eq!(apply(&current, Value::Null).expect("applies"), current);
+    }
+
+    #[test]
+    fn paths_are_read_as_in_kubernetes() {
+        let current = json!({"a": [1, 2]});
+        let one = |op: &str, path: &str| apply(&current, json!([{"op": op, "path": path, "value": 0}])).ok();
+        assert_eq!(one("add", "/a/-1"), Some(json!({"a": [1, 2, 0]})));
+        assert_eq!(one("add", "/a/-3"), Some(json!({"a": [0, 1, 2]})));
+        assert_eq!(one("replace", "/a/-1"), Some(json!({"a": [1, 0]})));
+        assert_eq!(one("remove", "/a/-2"), Some(json!({"a": [2]})));
+        assert_eq!(one("remove", "/a/01"), Some(json!({"a": [1]})));
+        assert_eq!(one("remove", "ignored/a"), Some(json!({})));
+        assert_eq!(one("add", "/~1~01~"), Some(json!({"a": [1, 2], "/~1~": 0})));
+        for (op, path) in [("add", "/a/3"), ("add", "/a/-4"), ("remove", "/a/-3"), ("remove", "a")] {
+            assert_eq!(one(op, path), None, "{op} {path}");
+        }
     }
 
     #[test]
@@ -151,7 +328,7 @@ mod tests {
             Some(4)
         );
         let more: Value = copies(3)
-            .chain([json!({"op": "copy", "from": "/absent", "path": "/y"})])
+            .chain([json!({"op": "copy", "from": "/absent/a", "path": "/y"})])
             .collect();
         assert!(matches!(
             apply(&current, more).expect_err("not there"),

@@ -187,7 +187,7 @@ fn merge_lists(
         Some(order) => order.iter().map(key).collect::<Result<Vec<_>, _>>()?,
         None => kept.iter().map(|(key, _)| key.clone()).collect(),
     };
-    if order.is_some() {
+    if order.is_some_and(|order| !order.is_empty()) {
         must_be_ordered(&kept, &patch_order)?;
     }
     Ok(Value::Array(in_order(items, &patch_order, &before)))

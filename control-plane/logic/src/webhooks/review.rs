@@ -222,11 +222,12 @@ impl Response {
         if !is_mutating {
             return Ok(Vec::new());
         }
+        // Some encoders break long lines. Kubernetes skips the line breaks.
         let patch = STANDARD
-            .decode(patch)
+            .decode(patch.replace(['\r', '\n'], ""))
             .map_err(|error| format!("response.patch is not base64: {error}"))?;
         // Go encodes a list without operations as null.
-        Ok(if patch.trim_ascii() == b"null" {
+        Ok(if matches!(patch.trim_ascii(), b"null" | b"[]") {
             Vec::new()
         } else {
             patch
@@ -299,15 +300,17 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_of_null_changes_nothing() {
-        let response =
-            json!({"uid": "u1", "allowed": true, "patch": STANDARD.encode("null"), "patchType": "JSONPatch"});
-        assert!(read(&response, true).expect("a verdict").patch.is_empty());
+    fn a_patch_without_operations_changes_nothing() {
+        // These are `null` and `[]`, also with line breaks.
+        for patch in ["bnVsbA==", "W10=", "bnVs\r\nbA==\n"] {
+            let response = json!({"uid": "u1", "allowed": true, "patch": patch, "patchType": "JSONPatch"});
+            assert!(read(&response, true).expect("a verdict").patch.is_empty(), "{patch}");
+        }
     }
 
     #[test]
     fn responses_are_checked() {
-        let patch = STANDARD.encode(b"[]");
+        let patch = STANDARD.encode(b"[{}]");
         for (response, is_mutating, expected) in [
             (json!({"uid": "u1", "allowed": true}), false, Ok(true)),
             (json!({"uid": "u1", "warnings": null, "status": null}), true, Ok(false)),
@@ -372,7 +375,7 @@ mod tests {
         // The older version has neither a type nor, often, the uid.
         let old = json!({"response": {"allowed": true, "patch": patch}}).to_string();
         let verdict = Verdict::read(old.as_bytes(), ReviewVersion::V1Beta1, "u1", true).expect("valid");
-        assert_eq!((verdict.is_allowed, verdict.patch.as_slice()), (true, &b"[]"[..]));
+        assert_eq!((verdict.is_allowed, verdict.patch.as_slice()), (true, &b"[{}]"[..]));
     }
 
     #[test]

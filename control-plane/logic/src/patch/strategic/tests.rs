@@ -236,6 +236,12 @@ fn order_follows_the_directive() {
         json!({"$setElementOrder/containers": [{"name": "a"}], "containers": [{"name": "z", "image": "x"}]}),
         "do not agree",
     );
+    // An empty order requests nothing.
+    check(
+        json!({}),
+        json!({"$setElementOrder/containers": [], "containers": containers(&["a"])}),
+        &json!({"containers": containers(&["a"])}),
+    );
 }
 
 /// Combines the directives as in Kubernetes' public description.
