@@ -8,6 +8,7 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use trireme_logic::account_tokens::account_of_user;
 
 use super::{Identity, Role};
@@ -90,6 +91,22 @@ impl Budget {
             budget: Arc::clone(self),
             units: 1,
         }
+    }
+}
+
+impl Slot {
+    /// Returns `data` as bytes that keep this slot until their last copy is dropped.
+    pub(crate) fn held_by(self: Arc<Self>, data: impl AsRef<[u8]> + Send + 'static) -> Bytes {
+        struct Owner<T> {
+            data: T,
+            _slot: Arc<Slot>,
+        }
+        impl<T: AsRef<[u8]>> AsRef<[u8]> for Owner<T> {
+            fn as_ref(&self) -> &[u8] {
+                self.data.as_ref()
+            }
+        }
+        Bytes::from_owner(Owner { data, _slot: self })
     }
 }
 

@@ -23,8 +23,8 @@ use crate::{
 pub(super) static STREAMS: LazyLock<CallerBudgets> =
     LazyLock::new(|| CallerBudgets::new(TENANT_STREAMS_MAX, Some(UNFINISHED_SHARES * TENANT_STREAMS_MAX)));
 
-/// Counts a new log or stream.
-pub(super) fn admit_stream(budget: &Arc<Budget>) -> Result<Slot, ApiError> {
+/// Counts a new log or stream, or the connection that carries it.
+pub(crate) fn admit_stream(budget: &Arc<Budget>) -> Result<Slot, ApiError> {
     let message = "too many requests: too many logs and streams into pods are open; close some";
     budget
         .slot()

@@ -37,18 +37,6 @@ struct CountedWatch {
     _memory: Slot,
 }
 
-/// A piece of a watch. The connection drops it when it is sent.
-struct MarkedPiece {
-    bytes: Bytes,
-    _slot: Arc<Slot>,
-}
-
-impl AsRef<[u8]> for MarkedPiece {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
 impl Default for UnreadWatches {
     fn default() -> Self {
         Self {
@@ -121,7 +109,7 @@ impl CountedWatch {
             .upgrade()
             .unwrap_or_else(|| Arc::new(self.budget.forced_slot()));
         self.slot = Arc::downgrade(&slot);
-        Bytes::from_owner(MarkedPiece { bytes, _slot: slot })
+        slot.held_by(bytes)
     }
 }
 

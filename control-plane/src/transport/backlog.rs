@@ -14,13 +14,9 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::task::AtomicWaker;
 use hyper::body::{Body as _, Frame, SizeHint};
-use tokio_util::sync::CancellationToken;
 
-use super::body::BodySender;
-use crate::{
-    auth::{Budget, Slot},
-    limits,
-};
+use super::{allowance::Allowance, body::BodySender};
+use crate::{auth::Slot, limits};
 
 /// Most data that can wait for one handler, in bytes.
 const WINDOW_BYTES: usize = limits::STREAM_WINDOW_BYTES as usize;
@@ -28,10 +24,7 @@ const WINDOW_BYTES: usize = limits::STREAM_WINDOW_BYTES as usize;
 /// Unread request data of one connection.
 pub(super) struct Backlog {
     state: Mutex<State>,
-    /// Limit of the caller, if the connection has identified it.
-    caller: Option<Arc<Budget>>,
-    /// Closes the connection.
-    stalled: CancellationToken,
+    allowance: Allowance,
 }
 
 #[derive(Default)]
@@ -51,9 +44,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Backlog {
-    pub(super) fn new(caller: Option<Arc<Budget>>, stalled: CancellationToken) -> Arc<Self> {
+    pub(super) fn new(allowance: Allowance) -> Arc<Self> {
         let state = Mutex::default();
-        Arc::new(Self { state, caller, stalled })
+        Arc::new(Self { state, allowance })
     }
 
     /// Counts bytes that the connection has received. Closes it if they do not fit.
@@ -71,9 +64,7 @@ impl Backlog {
         let needed = ((state.received - since) / WINDOW_BYTES).saturating_sub(1);
         state.steps.truncate(needed);
         while state.steps.len() < needed {
-            let caller = self.caller.clone().or_else(|| sender.as_ref().map(BodySender::budget));
-            let Some(step) = caller.and_then(|caller| caller.slot_of(WINDOW_BYTES)) else {
-                self.stalled.cancel();
+            let Some(step) = self.allowance.take(WINDOW_BYTES, sender.as_ref()) else {
                 return;
             };
             state.steps.push(step);
@@ -202,14 +193,16 @@ mod tests {
         channel::mpsc::{UnboundedSender, unbounded},
     };
     use http_body_util::BodyExt;
+    use tokio_util::sync::CancellationToken;
 
     use super::*;
+    use crate::auth::Budget;
 
     type Client = UnboundedSender<Result<Bytes, axum::Error>>;
 
     /// Returns a connection with room for two steps, and a body whose handler has read everything.
-    fn connection() -> (Arc<Backlog>, Client, Body) {
-        let backlog = Backlog::new(Some(Budget::new(2 * WINDOW_BYTES)), CancellationToken::new());
+    fn connection(stalled: &CancellationToken) -> (Arc<Backlog>, Client, Body) {
+        let backlog = Backlog::new(Allowance::new(Some(Budget::new(2 * WINDOW_BYTES)), stalled.clone()));
         let (client, frames): (Client, _) = unbounded();
         let mut body = Arc::clone(&backlog).count(Body::from_stream(frames), None);
         assert!(body.frame().now_or_never().is_none());
@@ -218,18 +211,20 @@ mod tests {
 
     #[test]
     fn everything_after_an_unread_byte_counts() {
-        let (backlog, client, _body) = connection();
+        let stalled = CancellationToken::new();
+        let (backlog, client, _body) = connection(&stalled);
         backlog.receive(9 * WINDOW_BYTES);
         client.unbounded_send(Ok(Bytes::from("x"))).expect("an open body");
         backlog.receive(3 * WINDOW_BYTES);
-        assert!(!backlog.stalled.is_cancelled());
+        assert!(!stalled.is_cancelled());
         backlog.receive(WINDOW_BYTES);
-        assert!(backlog.stalled.is_cancelled());
+        assert!(stalled.is_cancelled());
     }
 
     #[test]
     fn a_handler_that_is_always_behind_can_read_any_amount() {
-        let (backlog, client, mut body) = connection();
+        let stalled = CancellationToken::new();
+        let (backlog, client, mut body) = connection(&stalled);
         let piece = Bytes::from(vec![0; WINDOW_BYTES / 2]);
         for _ in 0..40 {
             client.unbounded_send(Ok(piece.clone())).expect("an open body");
@@ -238,6 +233,6 @@ mod tests {
         }
         drop(body);
         backlog.receive(9 * WINDOW_BYTES);
-        assert!(!backlog.stalled.is_cancelled());
+        assert!(!stalled.is_cancelled());
     }
 }

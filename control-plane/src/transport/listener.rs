@@ -26,6 +26,7 @@ use trireme_store::{FastPath, flow_control};
 
 use super::{
     activity::Activity,
+    allowance::Allowance,
     authority::Lenient,
     backlog::Backlog,
     body::{BodySender, Budgets, Paced, PortBudgets},
@@ -448,8 +449,9 @@ async fn serve_requests(
         )
     };
     let is_trusted = own.as_ref().is_some_and(|own| Arc::ptr_eq(own, &port.trusted));
-    let unsent = (!is_trusted).then(|| UnsentResponses::new(own.clone(), stalled.clone()));
-    let backlog = (!is_trusted).then(|| Backlog::new(own.clone(), stalled.clone()));
+    let allowance = (!is_trusted).then(|| Allowance::new(own.clone(), stalled.clone()));
+    let unsent = allowance.clone().map(UnsentResponses::new);
+    let backlog = allowance.map(Backlog::new);
     let reading = backlog.clone();
     let stream = InspectReader::new(stream, move |bytes: &[u8]| {
         if let Some(backlog) = &reading {

@@ -4,6 +4,7 @@
 //! [`Peer`](crate::auth::Peer). Clients without a certificate can send a token with each request.
 
 mod activity;
+mod allowance;
 mod audit;
 mod authentication;
 mod authority;

@@ -13,9 +13,8 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderValue, Response};
 use hyper::body::{Body as _, Frame, SizeHint};
-use tokio_util::sync::CancellationToken;
 
-use super::body::BodySender;
+use super::{allowance::Allowance, body::BodySender};
 use crate::{
     auth::{Budget, Slot},
     limits,
@@ -26,30 +25,22 @@ use crate::{
 pub(super) struct UnsentResponses {
     /// Room that the connection has whatever others do.
     own: Arc<Budget>,
-    /// Limit of the caller, if the connection has identified it.
-    caller: Option<Arc<Budget>>,
-    /// Closes the connection.
-    stalled: CancellationToken,
+    allowance: Allowance,
 }
 
 impl UnsentResponses {
-    pub(super) fn new(caller: Option<Arc<Budget>>, stalled: CancellationToken) -> Self {
+    pub(super) fn new(allowance: Allowance) -> Self {
         let own = Budget::new(limits::CONNECTION_UNSENT_RESPONSES);
-        Self { own, caller, stalled }
+        Self { own, allowance }
     }
 
     /// Counts a response. Closes the connection if the caller has too many, because a refusal would be one more.
     pub(super) fn count(self, response: Response<Body>, sender: Option<&BodySender>) -> Response<Body> {
-        let caller = || self.caller.or_else(|| sender.map(BodySender::budget));
-        let slot = self
-            .own
-            .slot()
-            .or_else(|| caller()?.slot_of(limits::UNSENT_RESPONSE_BYTES));
-        let Some(slot) = slot else {
-            self.stalled.cancel();
-            return response;
-        };
-        held_until_sent(response, slot)
+        let of_caller = || self.allowance.take(limits::UNSENT_RESPONSE_BYTES, sender);
+        match self.own.slot().or_else(of_caller) {
+            Some(slot) => held_until_sent(response, slot),
+            None => response,
+        }
     }
 }
 
@@ -61,27 +52,13 @@ fn held_until_sent(mut response: Response<Body>, slot: Slot) -> Response<Body> {
         return response.map(|body| Body::new(UnsentBody { body, slot }));
     }
     if let Some(value) = response.headers_mut().values_mut().next()
-        && let Ok(mut holding) = HeaderValue::from_maybe_shared(holding(value.clone(), slot))
+        && let Ok(mut holding) = HeaderValue::from_maybe_shared(slot.held_by(value.clone()))
     {
         // The table of HPACK would keep any other value.
         holding.set_sensitive(true);
         *value = holding;
     }
     response
-}
-
-/// Returns bytes that keep a slot.
-fn holding(data: impl AsRef<[u8]> + Send + 'static, slot: Arc<Slot>) -> Bytes {
-    struct Owner<T> {
-        data: T,
-        _slot: Arc<Slot>,
-    }
-    impl<T: AsRef<[u8]>> AsRef<[u8]> for Owner<T> {
-        fn as_ref(&self) -> &[u8] {
-            self.data.as_ref()
-        }
-    }
-    Bytes::from_owner(Owner { data, _slot: slot })
 }
 
 struct UnsentBody {
@@ -101,7 +78,7 @@ impl hyper::body::Body for UnsentBody {
         let polled = Pin::new(&mut self.body).poll_frame(context);
         match (polled, &self.slot) {
             (Poll::Ready(Some(Ok(frame))), Some(slot)) => {
-                Poll::Ready(Some(Ok(frame.map_data(|data| holding(data, Arc::clone(slot))))))
+                Poll::Ready(Some(Ok(frame.map_data(|data| Arc::clone(slot).held_by(data)))))
             }
             (polled, _) => {
                 self.slot = None;
@@ -124,6 +101,7 @@ mod tests {
     use futures::{FutureExt, stream};
     use http::header::CONTENT_TYPE;
     use http_body_util::BodyExt;
+    use tokio_util::sync::CancellationToken;
 
     use super::*;
 
@@ -137,7 +115,8 @@ mod tests {
     #[test]
     fn a_caller_with_too_many_unsent_responses_loses_its_connection() {
         let stalled = CancellationToken::new();
-        let connection = UnsentResponses::new(Some(Budget::new(limits::UNSENT_RESPONSE_BYTES)), stalled.clone());
+        let caller = Budget::new(limits::UNSENT_RESPONSE_BYTES);
+        let connection = UnsentResponses::new(Allowance::new(Some(caller), stalled.clone()));
         let respond = |_| connection.clone().count(Response::new(Body::from("ok")), None);
         let _unsent: Vec<_> = (0..=limits::CONNECTION_UNSENT_RESPONSES).map(respond).collect();
         assert!(!stalled.is_cancelled());

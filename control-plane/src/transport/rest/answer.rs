@@ -8,7 +8,7 @@ use axum::{
 };
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
-use futures::{Stream, StreamExt, stream, stream::BoxStream};
+use futures::{Stream, StreamExt, TryStreamExt, stream, stream::BoxStream};
 use http::{HeaderMap, HeaderValue, StatusCode, header, request::Parts};
 use prost::Message;
 use trireme_proto::api::meta::v1::Status;
@@ -193,18 +193,24 @@ pub(in crate::transport) fn accepts_gzip(headers: &HeaderMap) -> bool {
     })
 }
 
+/// Bytes that are indented at once. Deep nesting multiplies them, and they stay in memory until the client reads.
+const INDENTED_BYTES: usize = 16 << 10;
+
 fn indented(pieces: Pieces) -> Pieces {
     let mut pretty = Pretty::default();
     pieces
-        .map(move |piece| {
-            piece.map(|piece| {
-                let mut lines = pretty.feed(&piece);
-                // The text ends with its only line break. Remove the space between chunks.
-                if piece.ends_with(b"\n") {
-                    lines.push(b'\n');
-                }
-                lines.into()
-            })
+        .map_ok(|piece| {
+            let starts = (0..piece.len()).step_by(INDENTED_BYTES);
+            stream::iter(starts.map(move |start| Ok(piece.slice(start..piece.len().min(start + INDENTED_BYTES)))))
+        })
+        .try_flatten()
+        .map_ok(move |piece: Bytes| {
+            let mut lines = pretty.feed(&piece);
+            // The text ends with its only line break. Remove the space between chunks.
+            if piece.ends_with(b"\n") {
+                lines.push(b'\n');
+            }
+            lines.into()
         })
         .boxed()
 }

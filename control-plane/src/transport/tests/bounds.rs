@@ -165,21 +165,21 @@ async fn headers_that_do_not_end_are_not_waited_for() {
 async fn more_connections_than_allowed_wait_for_room() {
     let bounds = Bounds {
         connections: 2,
+        first_request: PATIENCE * 10,
         ..Bounds::default()
     };
     let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
     let admin = channel(&server.admin()).await;
     discover(&admin).await.expect("served");
     let other = connected(&server).await;
-    let third = server.admin();
-    let third = tokio::spawn(async move { discover(&channel(&third).await).await });
+    // A client would give up after its own time limit, so this is a bare handshake.
+    let mut third = Box::pin(connected(&server));
     for _ in 0..100 {
+        assert!(futures::poll!(&mut third).is_pending(), "a third connection was let in");
         discover(&admin).await.expect("those that are in are served");
     }
-    assert!(!third.is_finished(), "a third connection was let in");
     drop(other);
-    let served = tokio::time::timeout(PATIENCE, third).await.expect("there is room now");
-    served.expect("no panic").expect("served");
+    tokio::time::timeout(PATIENCE, third).await.expect("there is room now");
 }
 
 #[tokio::test]

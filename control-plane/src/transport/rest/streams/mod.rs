@@ -29,8 +29,8 @@ use self::{
 use super::{Asked, RestService, logs::LogPieces, query::Query};
 use crate::{
     auth::{Budget, CallerBudgets, PermissionEnd, RawRequest, RequestPermit, Slot, Subresource, Verb},
-    handlers::{PodOnNode, PodPorts, review_connection},
-    limits::{BODY_RETRY, TENANT_STREAMS_MAX, TENANT_WEBSOCKET_BYTES, UNFINISHED_SHARES},
+    handlers::{PodOnNode, PodPorts, admit_stream, review_connection},
+    limits::{TENANT_STREAMS_MAX, TENANT_WEBSOCKET_BYTES, UNFINISHED_SHARES},
     status::ApiError,
     transport::handover::{Handover, Taken},
 };
@@ -170,9 +170,7 @@ fn message_budget(asked: &Asked<'_>) -> Arc<Budget> {
 
 /// Counts a new connection of the caller.
 fn admit_connection(asked: &Asked<'_>) -> Result<Slot, ApiError> {
-    let message = "too many requests: too many connections into pods are open; close some";
-    let slot = CONNECTIONS.of_tenant(asked.permit.identity()).slot();
-    slot.ok_or_else(|| ApiError::too_many_requests(message, BODY_RETRY))
+    admit_stream(&CONNECTIONS.of_tenant(asked.permit.identity()))
 }
 
 /// Answers that the protocol changes, and serves the session afterwards.
