@@ -3,9 +3,13 @@
 //! Only this module reads the system's clock and random source. Other code receives an [`Environment`], so that tests
 //! and simulations control both (D7).
 
-use std::sync::Arc;
+use std::{
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use jiff::Timestamp;
+use tokio::time::Instant;
 use trireme_proto::api::meta::v1::Time;
 
 use crate::limits;
@@ -42,6 +46,12 @@ impl Entropy for SystemEntropy {
     fn fill(&self, bytes: &mut [u8]) {
         rand::fill(bytes);
     }
+}
+
+/// Returns the time since the first call, for the deadlines of pure functions.
+pub(crate) fn clock() -> Duration {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed()
 }
 
 /// Alphabet of generated name suffixes. Without vowels and ambiguous digits, no words appear.

@@ -1,7 +1,11 @@
 //! `why` command: answers why an object is pending, not ready or not deleted.
 
+use std::sync::LazyLock;
+use std::time::Duration;
+
 use anyhow::Result;
 use clap::Args;
+use tokio::time::Instant;
 use trireme_logic::diagnosis::{Explanation, why, why_unknown};
 use trireme_logic::facts::endpoint_slices::SERVICE_NAME;
 use trireme_logic::kinds;
@@ -78,6 +82,12 @@ impl Explained {
     }
 }
 
+/// Returns the time since the first call.
+fn clock() -> Duration {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed()
+}
+
 /// Finds out why an object is as it is.
 pub(crate) async fn explain(object: &Object, session: &Session) -> Result<Explained> {
     let now = jiff::Timestamp::now();
@@ -91,7 +101,7 @@ pub(crate) async fn explain(object: &Object, session: &Session) -> Result<Explai
         read_events(&mut reader, object).await?;
         read_for_pending(&mut reader).await?;
         return Ok(Explained {
-            answer: why_unknown(&reader.world, object.value(), now),
+            answer: why_unknown(&reader.world, object.value(), now, Some(clock)),
             log_line: None,
             world: reader.world,
         });
@@ -99,7 +109,7 @@ pub(crate) async fn explain(object: &Object, session: &Session) -> Result<Explai
     let typed = kind.from_json_value(object.value().clone())?;
     reader.add(typed.clone_object());
     read_surroundings(&mut reader, object, &*typed).await?;
-    let answer = why(&reader.world, &*typed, now);
+    let answer = why(&reader.world, &*typed, now, Some(clock));
     let log_line = match &answer.log {
         Some(source) => last_line(session, object.namespace(), source).await,
         None => None,

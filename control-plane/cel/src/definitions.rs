@@ -8,10 +8,12 @@ use std::collections::BTreeMap;
 
 use crate::ast::{Expr, Kind};
 use crate::eval::Evaluator;
+use crate::limits::OBJECT_COST;
 use crate::program::{Bindings, Program};
 use crate::source::CompileError;
 use crate::types::Type;
 use crate::value::{EvaluationError, Outcome};
+use crate::work::Work;
 
 /// Definitions of one policy.
 #[derive(Clone, Debug, Default)]
@@ -102,8 +104,8 @@ impl<'a> Defined<'a> {
             .is_some_and(|definitions| definitions.variable == variable)
     }
 
-    /// Returns the value of a definition. Returns `None` if there is none.
-    pub(crate) fn value(&self, name: &str, bindings: &Bindings<'a>) -> Option<Outcome<'a>> {
+    /// Returns the value of a definition. Returns `None` if there is none. Its work counts as that of the reader.
+    pub(crate) fn value(&self, name: &str, bindings: &Bindings<'a>, work: &mut Work) -> Option<Outcome<'a>> {
         let (name, program) = self.definitions?.programs.get_key_value(name)?;
         if let Some(known) = self.values.borrow().get(&**name) {
             return Some(known.clone());
@@ -114,7 +116,11 @@ impl<'a> Defined<'a> {
         let value = match program {
             Ok(program) => {
                 let mut evaluator = Evaluator::new(bindings);
+                // The budget learns the cost only after the reader has ended.
+                evaluator.cost_max = evaluator.cost_max.min(OBJECT_COST.saturating_sub(self.cost.get()));
+                evaluator.work = std::mem::take(work);
                 let value = evaluator.eval(program.plan());
+                *work = std::mem::take(&mut evaluator.work);
                 self.cost.set(self.cost.get().saturating_add(evaluator.cost));
                 value.map_err(|error| failed("evaluate", &error))
             }

@@ -21,7 +21,7 @@ pub(crate) struct Evaluator<'p, 'a> {
     pub(crate) cost: u64,
     /// Cost above which the evaluation fails.
     pub(crate) cost_max: u64,
-    work: Work,
+    pub(crate) work: Work,
 }
 
 enum Local<'p, 'a> {
@@ -177,7 +177,7 @@ impl<'p, 'a> Evaluator<'p, 'a> {
             return Err(EvaluationError::no_such_overload());
         };
         self.spend(ACCESS)?;
-        let value = self.bindings.defined.value(name, self.bindings);
+        let value = self.bindings.defined.value(name, self.bindings, &mut self.work);
         if attribute.is_test && rest.is_empty() {
             return Ok(Value::Bool(value.is_some()));
         }

@@ -39,6 +39,10 @@ pub const REGEX_BYTES: usize = 16 << 20;
 pub const DYNAMIC_REGEX_BYTES: usize = 256 << 10;
 /// Maximum number of such regular expressions that one evaluation compiles.
 pub const DYNAMIC_REGEXES: u32 = 1_000;
-/// Maximum work of one evaluation: bytes and values that functions and comparisons visit. Kubernetes' prices do not
-/// cover all of it, for example the size of a text.
+/// Maximum work of the evaluations of one budget: bytes and values that functions and comparisons visit. Kubernetes' prices
+/// do not cover all of it, for example the size of a text.
 pub const EVALUATION_WORK: u64 = 1 << 30;
+/// The same for the selectors of one request for one device.
+pub const DEVICE_WORK: u64 = 100_000;
+/// Maximum number of items of lists and maps that an error shows of one value. Shared items can make a cheap value huge.
+pub const SHOWN_ITEMS: usize = 32;

@@ -8,13 +8,14 @@ use crate::cost;
 use crate::declarations::Declarations;
 use crate::definitions::Defined;
 use crate::eval::Evaluator;
-use crate::limits::{DEVICE_COST, MATCH_CONDITIONS_COST, OBJECT_COST, TREE_HEIGHT};
+use crate::limits::{DEVICE_COST, DEVICE_WORK, EVALUATION_WORK, MATCH_CONDITIONS_COST, OBJECT_COST, TREE_HEIGHT};
 use crate::parser::{self, Parsed};
 use crate::plan::{self, Node};
 use crate::source::{CompileError, Issue, Source};
 use crate::stack;
 use crate::types::Type;
 use crate::value::{EvaluationError, Outcome, Value};
+use crate::work::Work;
 
 /// Compiled expression. Clones are cheap.
 #[derive(Clone, Debug)]
@@ -103,7 +104,11 @@ impl Program {
     pub fn evaluate<'a>(&self, bindings: &Bindings<'a>, budget: &mut Budget) -> Outcome<'a> {
         let mut evaluator = Evaluator::new(bindings);
         evaluator.cost_max = evaluator.cost_max.min(budget.remaining);
+        evaluator.work = Work::with_rest(budget.work);
         let outcome = stack::for_height(self.0.height, || evaluator.eval(&self.0.plan));
+        // Callers convert the result.
+        let outcome = outcome.and_then(|value| evaluator.work.unfold(&value).map(|()| value));
+        budget.work = evaluator.work.rest();
         budget.spend(evaluator.cost.saturating_add(bindings.defined.take_cost()))?;
         outcome
     }
@@ -148,24 +153,33 @@ impl<'a> Bindings<'a> {
 #[derive(Clone, Debug)]
 pub struct Budget {
     remaining: u64,
+    /// Work that is left.
+    work: u64,
 }
 
 impl Budget {
     /// Creates the budget of the rules for one object, or of one policy binding.
     pub fn for_object() -> Self {
-        Self { remaining: OBJECT_COST }
+        Self {
+            remaining: OBJECT_COST,
+            work: EVALUATION_WORK,
+        }
     }
 
     /// Creates the budget of the match conditions of one webhook or policy.
     pub fn for_match_conditions() -> Self {
         Self {
             remaining: MATCH_CONDITIONS_COST,
+            work: EVALUATION_WORK,
         }
     }
 
     /// Creates the budget of all selectors of a request for one device.
     pub fn for_device() -> Self {
-        Self { remaining: DEVICE_COST }
+        Self {
+            remaining: DEVICE_COST,
+            work: DEVICE_WORK,
+        }
     }
 
     /// Returns the cost units that are left.

@@ -153,3 +153,44 @@ fn work_without_a_price_is_bounded() {
     let pattern = json!("(a{100}){100}");
     assert!(evaluate("'a'.matches(self)", &pattern).is_err());
 }
+
+#[test]
+fn values_with_shared_parts_count_in_full() {
+    let long_text = json!("a".repeat(1_000));
+    for (doubled, last) in [
+        ("[a, a]", "a == a"),
+        ("[a, a]", "a"),
+        ("[a, a]", "a.flatten(30).size()"),
+        ("[a, a]", "'%s'.format([a]).size()"),
+        ("{'x': a, 'y': a}", "a"),
+        ("a + a", "a.size()"),
+    ] {
+        let steps = format!("cel.bind(a, dyn({doubled}), ").repeat(20);
+        let text = format!("cel.bind(a, dyn([self]), {steps}{last}{})", ")".repeat(20));
+        let mut bindings = Bindings::new();
+        bindings.bind("self", Value::from_data(&long_text));
+        let outcome = compile(&text).unwrap().evaluate(&bindings, &mut Budget::for_device());
+        assert_eq!(outcome.err(), Some(EvaluationError::CallLimit), "{doubled}, {last}");
+    }
+}
+
+#[test]
+fn definitions_share_the_work_of_their_reader() {
+    let mut declarations = Declarations::new()
+        .with("self", Type::Dyn)
+        .with_definitions("variables", "variables");
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    for name in names {
+        declarations.define(name, "lists.range(self).size()").unwrap();
+    }
+    let count = json!(100);
+    let sum = names.map(|name| format!("variables.{name}")).join(" + ");
+    for (text, is_allowed) in [("variables.a", true), (sum.as_str(), false)] {
+        let program = Program::compile(text, &declarations).unwrap();
+        let mut bindings = Bindings::new();
+        bindings.bind("self", Value::from_data(&count));
+        bindings.bind_definitions(&declarations);
+        let outcome = program.evaluate(&bindings, &mut Budget::for_device());
+        assert_eq!(outcome.is_ok(), is_allowed, "{text}");
+    }
+}

@@ -15,7 +15,7 @@
 //! | API requests | `admission`, `apply`, `discovery`, `disruption`, `node_registration`, `openapi`, `patch`, `policies`, `webhooks` |
 //! | kinds of objects | `kinds`, `network_settings`, `validation`, `version` |
 //! | objects of any kind | `expressions`, `facts`, `fields`, `human`, `kind`, `object` |
-//! | basics | `configuration_file`, `cron`, `field_error`, `json`, `limits` |
+//! | basics | `configuration_file`, `cron`, `deadline`, `field_error`, `json`, `limits` |
 #![forbid(unsafe_code)]
 
 pub mod account_tokens;
@@ -27,6 +27,7 @@ mod configuration_file;
 pub mod controller;
 pub mod controllers;
 mod cron;
+pub mod deadline;
 mod devices;
 pub mod diagnosis;
 pub mod discovery;

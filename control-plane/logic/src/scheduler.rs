@@ -7,6 +7,8 @@
 //!
 //! A pod that no node suits waits in the `queue` until something happens that can help it.
 //!
+//! Users control what their pods cost. So a scheduler with a clock gives up an attempt at a deadline, and ends a pass early.
+//!
 //! A binding is a proposal. The registry rejects it if the pod is already bound (I4).
 
 mod claim_steps;
@@ -61,9 +63,13 @@ use self::{
     shape::Shapes,
 };
 use crate::{
+    deadline::{Clock, Deadline},
     devices::DeviceCache,
     facts::pods,
-    limits::{NODES_JUDGED_PER_PASS, PODS_PER_PASS, REPEATED_REFUSALS_PER_PASS, UNSCHEDULABLE_WRITES_PER_PASS},
+    limits::{
+        EXPLANATION_MS, NODES_JUDGED_PER_PASS, PODS_PER_PASS, REPEATED_REFUSALS_PER_PASS, SCHEDULING_PASS_MS,
+        UNSCHEDULABLE_WRITES_PER_PASS,
+    },
     object::ObjectKey,
     world::{Change, World},
 };
@@ -130,6 +136,8 @@ pub struct Unschedulable {
 #[derive(Debug, Default)]
 pub struct Scheduler {
     limits: Limits,
+    /// Without it, the time of passes has no limit.
+    clock: Option<Clock>,
     profiles: Profiles,
     /// Place of the next node for profiles without preferences.
     turn: usize,
@@ -157,6 +165,8 @@ struct Limits {
     reports: usize,
     /// Number of pods to refuse for the reason that their condition has already.
     repeats: usize,
+    /// Milliseconds after which no further attempt begins.
+    time_ms: u64,
 }
 
 impl Default for Limits {
@@ -166,18 +176,26 @@ impl Default for Limits {
             nodes: NODES_JUDGED_PER_PASS,
             reports: UNSCHEDULABLE_WRITES_PER_PASS,
             repeats: REPEATED_REFUSALS_PER_PASS,
+            time_ms: SCHEDULING_PASS_MS,
         }
     }
 }
 
 /// Decides about all pending pods at once, without what earlier passes learned.
 pub fn schedule(world: &World, options: &Options) -> Decisions {
+    schedule_in_time(world, options, None)
+}
+
+/// Does the same as [`schedule`]. With a clock, it leaves out the pods that it does not reach in [`EXPLANATION_MS`].
+pub(crate) fn schedule_in_time(world: &World, options: &Options, clock: Option<Clock>) -> Decisions {
     let mut scheduler = Scheduler {
+        clock,
         limits: Limits {
             pods: usize::MAX,
             nodes: usize::MAX,
             reports: usize::MAX,
             repeats: usize::MAX,
+            time_ms: EXPLANATION_MS,
         },
         ..Scheduler::default()
     };
@@ -185,6 +203,14 @@ pub fn schedule(world: &World, options: &Options) -> Decisions {
 }
 
 impl Scheduler {
+    /// Creates a scheduler that limits the time of each pass, of each attempt and of each namespace.
+    pub fn with_clock(clock: Clock) -> Self {
+        Self {
+            clock: Some(clock),
+            ..Self::default()
+        }
+    }
+
     /// Takes a change of the world into account. Must be called for every change after the first pass began.
     pub fn observe(&mut self, change: &Change) {
         if profile::is_about(change) {
@@ -248,6 +274,8 @@ impl Scheduler {
             options,
             limits: self.limits,
             now_ms,
+            clock: self.clock,
+            deadline: Deadline::default(),
             profiles: &self.profiles,
             queue: &mut self.queue,
             reported: &mut self.reported,

@@ -18,7 +18,7 @@ use super::{
     millis,
     writes::carry_out_all,
 };
-use crate::{limits::SCHEDULING_PASS_PODS, trace::TimedSpan};
+use crate::{environment::clock, limits::SCHEDULING_PASS_PODS, trace::TimedSpan};
 
 /// Pause after a pass of which a write failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -31,7 +31,7 @@ pub(super) async fn run(context: Arc<LoopContext>) {
     let start = Instant::now();
     // The scheduler reads the world in its first pass, and must learn of every change after that.
     let mut changes = context.world.subscribe();
-    let mut scheduler = Scheduler::default();
+    let mut scheduler = Scheduler::with_clock(clock);
     let mut observer = SchedulingObserver::new(&context.metrics, start);
     loop {
         while let Ok(change) = changes.try_recv() {

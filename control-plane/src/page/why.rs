@@ -35,6 +35,7 @@ use super::{
 };
 use crate::{
     auth::{RequestPermit, Viewer},
+    environment::clock,
     handlers::verbs::{self, Outcome},
     limits::{MAP_MEMBERS_MAX, PAGE_LISTED_MAX, PAGE_OWNER_DEPTH_MAX},
     registry::{ReadFrom, world_cache::WorldCache},
@@ -290,9 +291,14 @@ fn explain(mut visible: VisibleWorld<'_>, shared: &Arc<dyn Object>, now: Time) -
     visible.add_dependents(object, &around);
     visible.read_surroundings(object);
     let explanation = if object.info().is_custom() {
-        why_unknown(&visible.world, &object.to_json_value().unwrap_or_default(), now)
+        why_unknown(
+            &visible.world,
+            &object.to_json_value().unwrap_or_default(),
+            now,
+            Some(clock),
+        )
     } else {
-        why(&visible.world, object, now)
+        why(&visible.world, object, now, Some(clock))
     };
     let mut answer = json_of(explanation);
     answer["object"] = summary(object, now.seconds);

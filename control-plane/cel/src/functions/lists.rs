@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use crate::library::Definition;
 use crate::value::{EvaluationError, List, Outcome, Value, compare, equal};
-use crate::work::Work;
+use crate::work::{ITEM_BYTES, Work};
 
 /// Signatures for lists of each type that has an order.
 macro_rules! comparable {
@@ -193,7 +193,10 @@ fn flatten<'a>(arguments: &[Value<'a>], work: &Work) -> Outcome<'a> {
                 open.pop();
             }
             Some(Value::List(inner)) if depth > 0 => open.push((items(&inner, work)?.into_iter(), depth - 1)),
-            Some(item) => flat.push(item),
+            Some(item) => {
+                work.create(ITEM_BYTES)?;
+                flat.push(item);
+            }
         }
     }
     Ok(Value::list(flat))
@@ -237,11 +240,7 @@ fn range<'a>(arguments: &[Value<'a>], work: &Work) -> Outcome<'a> {
         return Err(EvaluationError::no_such_overload());
     };
     // The items need much memory, and the price is known only afterwards.
-    work.create(
-        u64::try_from(*end)
-            .unwrap_or(0)
-            .saturating_mul(size_of::<Value<'_>>() as u64),
-    )?;
+    work.create(u64::try_from(*end).unwrap_or(0).saturating_mul(ITEM_BYTES))?;
     Ok(Value::list((0..*end).map(Value::Int).collect()))
 }
 

@@ -269,6 +269,7 @@ fn literal(text: &mut String, value: &Value<'_>, work: &Work) -> Result<(), Eval
         }
         _ => plain(&mut inner, value, work)?,
     }
+    work.create(inner.len() as u64)?;
     match value {
         Value::String(_) | Value::Double(_) => text.push_str(&quote(&inner)),
         Value::Bytes(_) => text.extend(["b", &quote(&inner)]),

@@ -5,6 +5,7 @@ use std::fmt::{self, Write};
 use trireme_proto::api::meta::v1::Duration;
 
 use super::{Library, Value};
+use crate::limits::SHOWN_ITEMS;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
@@ -60,6 +61,14 @@ pub(crate) fn quote(text: &str) -> String {
 impl fmt::Display for Value<'_> {
     /// Writes the form that error messages use.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut room = SHOWN_ITEMS;
+        self.show(f, &mut room)
+    }
+}
+
+impl Value<'_> {
+    /// Writes the value, with at most `room` items of lists and maps.
+    fn show(&self, f: &mut fmt::Formatter<'_>, room: &mut usize) -> fmt::Result {
         match self {
             Self::Null => f.write_str("NULL_VALUE"),
             Self::Bool(value) => write!(f, "{value}"),
@@ -76,22 +85,39 @@ impl fmt::Display for Value<'_> {
             Self::List(list) => {
                 f.write_str("[")?;
                 for (index, item) in list.iter().flatten().enumerate() {
-                    write!(f, "{}{item}", if index == 0 { "" } else { ", " })?;
+                    f.write_str(if index == 0 { "" } else { ", " })?;
+                    if *room == 0 {
+                        f.write_str("...")?;
+                        break;
+                    }
+                    *room -= 1;
+                    item.show(f, room)?;
                 }
                 f.write_str("]")
             }
             Self::Map(map) => {
                 f.write_str("{")?;
                 for (index, key) in map.keys().iter().enumerate() {
-                    write!(f, "{}{key}", if index == 0 { "" } else { ", " })?;
+                    f.write_str(if index == 0 { "" } else { ", " })?;
+                    if *room == 0 {
+                        f.write_str("...")?;
+                        break;
+                    }
+                    *room -= 1;
+                    key.show(f, room)?;
                     if let Some(Ok(value)) = map.get(key) {
-                        write!(f, ": {value}")?;
+                        f.write_str(": ")?;
+                        value.show(f, room)?;
                     }
                 }
                 f.write_str("}")
             }
             Self::Optional(None) => f.write_str("optional.none()"),
-            Self::Optional(Some(value)) => write!(f, "optional({value})"),
+            Self::Optional(Some(value)) => {
+                f.write_str("optional(")?;
+                value.show(f, room)?;
+                f.write_str(")")
+            }
             Self::Library(Library::Quantity(amount)) => write!(f, "{amount}"),
             Self::Library(Library::Url(url)) => write!(f, "{url}"),
             Self::Library(Library::Semver(version)) => write!(f, "{version}"),
@@ -120,6 +146,14 @@ mod tests {
         ] {
             assert_eq!(double_text(number), text);
         }
+    }
+
+    #[test]
+    fn few_items_are_shown() {
+        let double = |value: Value<'static>| Value::list(vec![value.clone(), value]);
+        assert_eq!(double(Value::Int(1)).to_string(), "[1, 1]");
+        let huge = (0..20).fold(Value::Int(1), |value, _| double(value));
+        assert!(huge.to_string().len() < 16 * SHOWN_ITEMS);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use super::{EvaluationError, Outcome, Value};
 use crate::data_type::{DataType, ListType, Shape};
-use crate::work::Work;
+use crate::work::{ITEM_BYTES, Work};
 
 /// List of values.
 #[derive(Clone, Debug)]
@@ -89,6 +89,7 @@ impl<'a> List<'a> {
         let identities = match &self.0 {
             Items::Json(items, _) => items.iter().map(identity).collect(),
             Items::Owned(items, _) => {
+                items.iter().try_for_each(|item| work.unfold(item))?;
                 let items = items.iter().map(|item| item.to_json().map(|item| identity(&item)));
                 items.collect::<Result<_, _>>().map_err(EvaluationError::Failed)?
             }
@@ -102,7 +103,7 @@ impl<'a> List<'a> {
         let list_type = self.list_type();
         let own = self.identities(list_type, work)?;
         let others = other.identities(list_type, work)?;
-        work.spend(other.len() as u64)?;
+        work.create(other.len() as u64 * ITEM_BYTES)?;
         let mut items = self.into_items(work)?;
         let target = Arc::make_mut(&mut items);
         match (own, others) {
@@ -137,12 +138,12 @@ impl<'a> List<'a> {
         match self.0 {
             Items::Owned(items, _) => {
                 if Arc::strong_count(&items) > 1 {
-                    work.spend(items.len() as u64)?;
+                    work.spend(items.len() as u64 * ITEM_BYTES)?;
                 }
                 Ok(items)
             }
             Items::Json(..) => {
-                work.spend(self.len() as u64)?;
+                work.spend(self.len() as u64 * ITEM_BYTES)?;
                 self.iter().collect::<Result<_, _>>().map(Arc::new)
             }
         }

@@ -7,7 +7,8 @@ use trireme_proto::{
         core::v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm},
         meta::v1::Quantity,
         resource::v1::{
-            AllocationResult, DeviceAllocationResult, DeviceAttribute, DeviceConstraint, DeviceRequestAllocationResult,
+            AllocationResult, DeviceAllocationConfiguration, DeviceAllocationResult, DeviceAttribute, DeviceConstraint,
+            DeviceRequestAllocationResult,
         },
     },
     quantity::Amount,
@@ -18,6 +19,7 @@ use super::{
     inventory::{Inventory, Offer},
 };
 use crate::{
+    deadline::Deadline,
     expressions::devices::qualified,
     facts::node_selectors::NAME_FIELD,
     limits::{DEVICE_TRIALS, DEVICES_PER_CLAIM},
@@ -41,6 +43,7 @@ struct Search<'a, 'w> {
     /// The chosen devices, except those for administration.
     own: DeviceUsage,
     trials: usize,
+    deadline: Deadline,
 }
 
 /// A device that was chosen for a request.
@@ -52,7 +55,12 @@ struct Chosen<'a, 'w> {
 
 /// Returns the devices that a claim gets on a node, or `None` if it cannot have them there. `others` have the devices of other
 /// claims.
-pub(crate) fn allocate(demand: &Demand<'_>, others: [&DeviceUsage; 3], node: Node<'_>) -> Option<AllocationResult> {
+pub(crate) fn allocate(
+    demand: &Demand<'_>,
+    others: [&DeviceUsage; 3],
+    node: Node<'_>,
+    deadline: Deadline,
+) -> Option<AllocationResult> {
     let mut search = Search {
         inventory: &demand.inventory,
         demand,
@@ -62,6 +70,7 @@ pub(crate) fn allocate(demand: &Demand<'_>, others: [&DeviceUsage; 3], node: Nod
         chosen: Vec::new(),
         own: DeviceUsage::default(),
         trials: 0,
+        deadline,
     };
     search.meet(0).then(|| search.finish())
 }
@@ -74,6 +83,7 @@ impl<'a, 'w> Search<'a, 'w> {
             return true;
         };
         alternatives.iter().any(|wanted| match wanted.count {
+            _ if self.deadline.is_over() => false,
             Some(count) => self.choose_some(request, wanted, count, 0),
             None => self.choose_all(request, wanted),
         })
@@ -113,7 +123,7 @@ impl<'a, 'w> Search<'a, 'w> {
     /// Chooses a device if it is free and keeps the claim's constraints.
     fn choose(&mut self, wanted: &'a Wanted<'w>, place: usize) -> bool {
         self.trials += 1;
-        if self.trials > DEVICE_TRIALS || self.chosen.len() >= DEVICES_PER_CLAIM {
+        if self.trials > DEVICE_TRIALS || self.chosen.len() >= DEVICES_PER_CLAIM || self.deadline.is_over() {
             return false;
         }
         let offer = self.inventory.offer(place);
@@ -227,7 +237,12 @@ impl<'a, 'w> Search<'a, 'w> {
                 config.extend(chosen.wanted.config.iter().cloned());
             }
         }
-        config.extend(self.demand.config.iter().cloned());
+        let of_claim = self.demand.spec.config.iter();
+        config.extend(of_claim.map(|config| DeviceAllocationConfiguration {
+            source: "FromClaim".into(),
+            requests: config.requests.clone(),
+            device_configuration: config.device_configuration.clone(),
+        }));
         AllocationResult {
             devices: Some(DeviceAllocationResult {
                 results: self.chosen.into_iter().map(|chosen| chosen.result).collect(),

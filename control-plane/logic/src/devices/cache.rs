@@ -9,7 +9,7 @@ use super::{
     demand::{Suitable, search},
     inventory::Inventory,
 };
-use crate::{limits::DEVICE_CRITERIA, world::World};
+use crate::{deadline::Deadline, limits::DEVICE_CRITERIA, world::World};
 
 /// Devices with the results of searches among them.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl DeviceCache {
     }
 
     /// Returns the devices that meet the criteria of a request. Most claims have the same, because they come from one template.
-    pub(super) fn suitable(&mut self, world: &World, criteria: &ExactDeviceRequest) -> Suitable {
+    pub(super) fn suitable(&mut self, world: &World, criteria: &ExactDeviceRequest, deadline: Deadline) -> Suitable {
         let inventory = Arc::clone(self.inventory(world));
         let key = criteria.encode_to_vec();
         if let Some(known) = self.suitable.get(&key) {
@@ -45,8 +45,10 @@ impl DeviceCache {
         if self.suitable.len() >= DEVICE_CRITERIA {
             self.suitable.clear();
         }
-        let found = search(criteria, &inventory);
-        self.suitable.insert(key, found.clone());
+        let found = search(criteria, &inventory, deadline);
+        if !deadline.is_over() {
+            self.suitable.insert(key, found.clone());
+        }
         found
     }
 

@@ -23,6 +23,7 @@ use super::{
     inventory::{Inventory, Offer},
 };
 use crate::{
+    deadline::Deadline,
     expressions::devices::{DeviceSelector, DeviceValue, qualified},
     facts::{owners, tolerations},
     kind::metadata_of,
@@ -47,8 +48,6 @@ pub(crate) struct Demand<'w> {
     pub(super) requests: Vec<Vec<Wanted<'w>>>,
     /// Requests and constraints of the claim.
     pub(super) spec: &'w DeviceClaim,
-    /// Settings of the claim for drivers.
-    pub(super) config: Vec<DeviceAllocationConfiguration>,
 }
 
 /// One alternative of a request.
@@ -95,7 +94,12 @@ impl<'w> Demand<'w> {
     ///
     /// # Errors
     /// Returns the reason why the claim can have no devices on any node.
-    pub(crate) fn of(world: &'w World, cache: &mut DeviceCache, claim: &'w ResourceClaim) -> Result<Self, String> {
+    pub(crate) fn of(
+        world: &'w World,
+        cache: &mut DeviceCache,
+        claim: &'w ResourceClaim,
+        deadline: Deadline,
+    ) -> Result<Self, String> {
         let devices = claim.spec.as_ref().and_then(|spec| spec.devices.as_ref());
         let devices = devices.unwrap_or(&NO_DEVICES);
         let key = owners::key_of(claim);
@@ -116,23 +120,17 @@ impl<'w> Demand<'w> {
                         "resourceclaim {key}: admin access needs the label {ADMIN_ACCESS}=true of the namespace"
                     ));
                 }
-                let wanted = fields.find(world, cache);
+                let wanted = fields.find(world, cache, deadline);
                 alternatives.push(wanted.map_err(|problem| format!("resourceclaim {key}: {problem}"))?);
             }
             requests.push(alternatives);
         }
-        let config = devices.config.iter().map(|config| DeviceAllocationConfiguration {
-            source: "FromClaim".into(),
-            requests: config.requests.clone(),
-            device_configuration: config.device_configuration.clone(),
-        });
         Ok(Self {
             claim: key,
             inventory: Arc::clone(cache.inventory(world)),
             uid: owners::uid_of(claim).to_owned(),
             requests,
             spec: devices,
-            config: config.collect(),
         })
     }
 
@@ -172,7 +170,7 @@ fn alternatives_of(request: &DeviceRequest) -> Vec<Fields<'_>> {
 }
 
 impl<'w> Fields<'w> {
-    fn find(self, world: &'w World, cache: &mut DeviceCache) -> Result<Wanted<'w>, String> {
+    fn find(self, world: &'w World, cache: &mut DeviceCache, deadline: Deadline) -> Result<Wanted<'w>, String> {
         let class: &DeviceClass = world
             .get(&ObjectKey::new("", self.class))
             .ok_or_else(|| format!("request {}: device class {} does not exist", self.name, self.class))?;
@@ -184,7 +182,7 @@ impl<'w> Fields<'w> {
             capacity: self.capacity.cloned(),
             ..ExactDeviceRequest::default()
         };
-        let candidates = cache.suitable(world, &criteria);
+        let candidates = cache.suitable(world, &criteria, deadline);
         Ok(Wanted {
             candidates: candidates.map_err(|problem| format!("request {}: {problem}", self.name))?,
             count: (self.mode != "All").then(|| usize::try_from(self.count.max(1)).unwrap_or(usize::MAX)),
@@ -206,7 +204,7 @@ impl<'w> Fields<'w> {
 }
 
 /// Finds the devices that meet the criteria of a request. Its number of devices has no effect.
-pub(super) fn search(criteria: &ExactDeviceRequest, inventory: &Inventory) -> Suitable {
+pub(super) fn search(criteria: &ExactDeviceRequest, inventory: &Inventory, deadline: Deadline) -> Suitable {
     let expressions = criteria.selectors.iter().filter_map(|selector| selector.cel.as_ref());
     let selectors: Result<Vec<DeviceSelector>, String> = expressions
         .map(|cel| DeviceSelector::compile(&cel.expression))
@@ -214,6 +212,9 @@ pub(super) fn search(criteria: &ExactDeviceRequest, inventory: &Inventory) -> Su
     let selectors = selectors?;
     let (mut found, mut problem) = (Vec::new(), None);
     for (place, offer) in inventory.offers().enumerate() {
+        if deadline.is_over() {
+            return Err("the search for devices takes too long".to_owned());
+        }
         let device = DeviceValue::new(&offer.slice.driver, offer.device);
         let mut budget = Budget::for_device();
         // An expression can lack a value for the devices of one driver and select those of another.

@@ -1,6 +1,6 @@
 //! Tests which devices claims get.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use serde_json::{Value, json};
 use trireme_proto::{
@@ -10,6 +10,7 @@ use trireme_proto::{
 
 use super::{Demand, DeviceCache, allocate};
 use crate::{
+    deadline::Deadline,
     kind::{Kind, metadata_of},
     limits::{DEVICE_CRITERIA, DEVICE_TRIALS},
     testing::{labels, mk_namespace},
@@ -73,9 +74,15 @@ fn of_model(model: &str) -> Value {
 /// Returns the allocation for a claim on a node, after those that the world has.
 fn allocated(world: &World, claim: &Value, node: &str) -> Option<AllocationResult> {
     let claim = decode_value::<ResourceClaim>(claim).expect("a claim").value;
-    let demand = Demand::of(world, &mut DeviceCache::default(), &claim).expect("the claim is possible");
+    let demand =
+        Demand::of(world, &mut DeviceCache::default(), &claim, Deadline::default()).expect("the claim is possible");
     let none = DeviceUsage::default();
-    allocate(&demand, [world.device_usage(), &none, &none], (node, &labels(&[])))
+    allocate(
+        &demand,
+        [world.device_usage(), &none, &none],
+        (node, &labels(&[])),
+        Deadline::default(),
+    )
 }
 
 /// Returns the names of the devices.
@@ -137,7 +144,7 @@ fn devices_are_searched_once_for_equal_requests() {
     let mut search = |world: &World, model: &str| {
         let claim = claim("c", &json!({"requests": [request("r", &of_model(model))]}));
         let claim = decode_value::<ResourceClaim>(&claim).expect("a claim").value;
-        Demand::of(world, &mut cache, &claim).expect("the claim is possible");
+        Demand::of(world, &mut cache, &claim, Deadline::default()).expect("the claim is possible");
         cache.len()
     };
     assert_eq!([search(&world, "large"), search(&world, "large")], [1, 1]);
@@ -258,7 +265,7 @@ fn impossible_claims_are_explained() {
     let problem = |world: &World, request: Value| {
         let claim = claim("c", &json!({"requests": [request]}));
         let claim = decode_value::<ResourceClaim>(&claim).expect("a claim").value;
-        Demand::of(world, &mut DeviceCache::default(), &claim)
+        Demand::of(world, &mut DeviceCache::default(), &claim, Deadline::default())
             .err()
             .unwrap_or_default()
     };
@@ -274,4 +281,16 @@ fn impossible_claims_are_explained() {
     let revision = world.revision() + 1;
     world.apply(Mutation::Put(Arc::new(namespace)), revision);
     assert_eq!(problem(&world, admin), "");
+}
+
+#[test]
+fn searches_end_at_the_deadline_and_leave_no_result() {
+    let (world, mut cache) = (world(), DeviceCache::default());
+    let over = Deadline::after(Some(Duration::default), Duration::ZERO);
+    let claim = claim("c", &json!({"requests": [request("r", &of_model("large"))]}));
+    let claim = decode_value::<ResourceClaim>(&claim).expect("a claim").value;
+    assert!(Demand::of(&world, &mut cache, &claim, over).is_err());
+    let demand = Demand::of(&world, &mut cache, &claim, Deadline::default()).expect("the claim is possible");
+    let none = DeviceUsage::default();
+    assert!(allocate(&demand, [&none; 3], ("n1", &labels(&[])), over).is_none());
 }

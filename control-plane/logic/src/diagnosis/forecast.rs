@@ -105,7 +105,7 @@ fn forecast_within(steps: usize, world: World, changed: Vec<Box<dyn Object>>, no
         cluster.put(object);
     }
     let is_cut_off = !cluster.run(steps);
-    let verdicts = Verdicts::of(&cluster.world, now);
+    let verdicts = Verdicts::of(&cluster.world, now, None);
     let new_pods = cluster.created.iter().filter_map(|pod| cluster.world.get::<Pod>(pod));
     let started = new_pods.filter(|pod| pods::is_active(pod)).map(|pod| {
         let node = pods::spec(pod).node_name.clone();

@@ -27,7 +27,9 @@ use trireme_proto::{
 };
 
 pub use self::funnel::{Funnel, FunnelStep};
+use self::scheduling::Verdicts;
 use crate::{
+    deadline::Clock,
     facts::{conditions, times},
     kind::{Kind, metadata_of},
     limits::EXPLAINED_REASONS_MAX,
@@ -80,21 +82,21 @@ impl Explanation {
     }
 }
 
-/// Explains the state of an object. `world` holds it and the objects around it.
-pub fn why(world: &World, object: &dyn Object, now: Time) -> Explanation {
-    let mut answer = explain(world, object, now);
+/// Explains the state of an object. `world` holds it and the objects around it. A clock limits the time for pending pods.
+pub fn why(world: &World, object: &dyn Object, now: Time, clock: Option<Clock>) -> Explanation {
+    let mut answer = explain(world, object, now, &Verdicts::of(world, now, clock));
     if let Some(warning) = last_warning(world, object.metadata(), now) {
         answer.facts.push(warning);
     }
     answer
 }
 
-fn explain(world: &World, object: &dyn Object, now: Time) -> Explanation {
+fn explain(world: &World, object: &dyn Object, now: Time, verdicts: &Verdicts<'_>) -> Explanation {
     if let Some(answer) = deletion::why(world, object, now) {
         return answer;
     }
     if let Some(pod) = object.downcast_ref::<Pod>() {
-        return pods::why(world, pod, now);
+        return pods::why(world, pod, verdicts);
     }
     if let Some(node) = object.downcast_ref::<Node>() {
         return why_node(node, now);
@@ -106,17 +108,17 @@ fn explain(world: &World, object: &dyn Object, now: Time) -> Explanation {
         return services::why(world, service);
     }
     if let Some(deployment) = object.downcast_ref::<Deployment>() {
-        workloads::of_deployment(world, deployment, now)
+        workloads::of_deployment(world, deployment, verdicts)
     } else if let Some(set) = object.downcast_ref::<ReplicaSet>() {
-        workloads::of_replica_set(world, set, now)
+        workloads::of_replica_set(world, set, verdicts)
     } else if let Some(controller) = object.downcast_ref::<ReplicationController>() {
-        workloads::of_replication_controller(world, controller, now)
+        workloads::of_replication_controller(world, controller, verdicts)
     } else if let Some(set) = object.downcast_ref::<StatefulSet>() {
-        workloads::of_stateful_set(world, set, now)
+        workloads::of_stateful_set(world, set, verdicts)
     } else if let Some(set) = object.downcast_ref::<DaemonSet>() {
-        workloads::of_daemon_set(world, set, now)
+        workloads::of_daemon_set(world, set, verdicts)
     } else if let Some(job) = object.downcast_ref::<Job>() {
-        workloads::of_job(world, job, now)
+        workloads::of_job(world, job, verdicts)
     } else if let Some(cron_job) = object.downcast_ref::<CronJob>() {
         workloads::of_cron_job(cron_job, now)
     } else if let Some(autoscaler) = object.downcast_ref::<HorizontalPodAutoscaler>() {
@@ -128,15 +130,16 @@ fn explain(world: &World, object: &dyn Object, now: Time) -> Explanation {
 
 /// Explains an object of a kind that this program does not know, from the fields that all kinds have, and from the objects
 /// that it owns.
-pub fn why_unknown(world: &World, object: &Value, now: Time) -> Explanation {
+pub fn why_unknown(world: &World, object: &Value, now: Time, clock: Option<Clock>) -> Explanation {
     let meta = object.get("metadata").cloned().unwrap_or_default();
     let meta = decode_value::<ObjectMeta>(&meta)
         .map(|decoded| decoded.value)
         .unwrap_or_default();
     let mut answer = deletion::of_metadata(&meta, now).unwrap_or_else(|| by_conditions(object));
     let owned = world.owned_by(&meta.uid).take(EXPLAINED_REASONS_MAX);
+    let verdicts = Verdicts::of(world, now, clock);
     let states = owned.map(|owned| {
-        let state = explain(world, &**owned, now).summary;
+        let state = explain(world, &**owned, now, &verdicts).summary;
         format!("{}/{} {state}", owned.info().singular, owned.metadata().name)
     });
     answer.facts.extend(states);

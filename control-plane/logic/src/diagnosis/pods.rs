@@ -1,9 +1,6 @@
 //! Explains why a pod does not run or is not ready.
 
-use trireme_proto::api::{
-    core::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Node, Pod},
-    meta::v1::Time,
-};
+use trireme_proto::api::core::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Node, Pod};
 
 use super::{
     Explanation, Funnel, LogSource,
@@ -55,8 +52,8 @@ pub fn problem(pod: &Pod) -> Option<Problem> {
     find_problem(pod, &Verdicts::default())
 }
 
-pub(super) fn why(world: &World, pod: &Pod, now: Time) -> Explanation {
-    let Some(problem) = find_problem(pod, &Verdicts::of(world, now)) else {
+pub(super) fn why(world: &World, pod: &Pod, verdicts: &Verdicts<'_>) -> Explanation {
+    let Some(problem) = find_problem(pod, verdicts) else {
         return Explanation::new(if pods::is_finished(pod) {
             "has finished: all its containers have succeeded"
         } else {

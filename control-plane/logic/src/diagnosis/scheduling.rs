@@ -1,6 +1,6 @@
 //! Explains with numbers why pods fit on no node, by a pass of the scheduler itself.
 
-use std::{cell::RefCell, collections::BTreeMap};
+use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 use trireme_proto::api::{
     core::v1::{Node, Pod},
@@ -10,11 +10,12 @@ use trireme_schema::text::{counted, number};
 
 use super::{Funnel, FunnelStep, text};
 use crate::{
+    deadline::{Clock, Deadline},
     facts::{owners, pods, scheduling::group_of, selectors, tolerations},
     kind::metadata_of,
-    limits::EXPLAINED_REASONS_MAX,
+    limits::{EXPLAINED_REASONS_MAX, EXPLANATION_MS},
     object::ObjectKey,
-    scheduler::{FilterReason, Options, Reasons, schedule},
+    scheduler::{FilterReason, Options, Reasons, schedule_in_time},
     world::{PodRequest, Resources, World},
 };
 
@@ -29,6 +30,8 @@ pub(super) struct Verdicts<'w> {
     groups: BTreeMap<ObjectKey, String>,
     /// The last explained pod. An explanation reads all nodes, and the replicas of a workload share it.
     last: RefCell<Option<(ObjectKey, Verdict)>>,
+    /// Time from which no further pod is explained.
+    deadline: Deadline,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,8 +43,8 @@ pub(super) enum Verdict {
 }
 
 impl<'w> Verdicts<'w> {
-    /// Judges all pending pods of the world together, as the leader does.
-    pub(super) fn of(world: &'w World, now: Time) -> Self {
+    /// Judges all pending pods of the world together, as the leader does. With a clock, some may get no verdict.
+    pub(super) fn of(world: &'w World, now: Time, clock: Option<Clock>) -> Self {
         if world.count::<Node>() == 0 {
             return Self::default();
         }
@@ -50,7 +53,7 @@ impl<'w> Verdicts<'w> {
             seed: 0,
             now,
         };
-        let decisions = schedule(world, &options);
+        let decisions = schedule_in_time(world, &options, clock);
         let fitting = decisions.bindings.into_iter().chain(decisions.waiting);
         let (refused, groups) = (decisions.unschedulable.into_iter(), decisions.groups.into_iter());
         Self {
@@ -59,6 +62,7 @@ impl<'w> Verdicts<'w> {
             refused: refused.map(|refused| (refused.pod, refused.reasons)).collect(),
             groups: groups.map(|report| (report.group, report.message)).collect(),
             last: RefCell::default(),
+            deadline: Deadline::after(clock, Duration::from_millis(EXPLANATION_MS)),
         }
     }
 
@@ -74,6 +78,9 @@ impl<'w> Verdicts<'w> {
         let mut last = self.last.borrow_mut();
         if let Some((_, verdict)) = last.as_ref().filter(|(other, _)| is_alike(other)) {
             return Some(verdict.clone());
+        }
+        if self.deadline.is_over() {
+            return None;
         }
         let of_group = group_of(pod).and_then(|group| self.groups.get(&group));
         let verdict = explain(world, pod, reasons, of_group.map_or("", String::as_str));

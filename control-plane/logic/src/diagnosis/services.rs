@@ -12,7 +12,7 @@ use super::{Explanation, pods::problem, text};
 use crate::{
     facts::{endpoint_slices::SERVICE_NAME, owners, pods, selectors},
     kind::metadata_of,
-    limits::EXPLAINED_NAMES_MAX,
+    limits::{EXPLAINED_NAMES_MAX, EXPLAINED_PORTS_MAX},
     object::ObjectKey,
     world::World,
 };
@@ -50,11 +50,12 @@ pub fn endpoints(world: &World, service: &Service) -> Vec<EndpointState> {
     let mut found = Vec::new();
     let mut listed = BTreeSet::new();
     for slice in world.with_labels::<EndpointSlice>(&meta.namespace, &[(SERVICE_NAME, &meta.name)]) {
+        let ports = SlicePorts::of(&spec, slice);
         for endpoint in &slice.endpoints {
             let target = endpoint.target_ref.as_ref().filter(|target| target.kind == "Pod");
             let name = target.map(|target| target.name.clone()).unwrap_or_default();
             let pod = world.get::<Pod>(&ObjectKey::new(meta.namespace.as_str(), name.as_str()));
-            found.push(of_endpoint(&spec, slice, endpoint, name.clone(), pod));
+            found.push(of_endpoint(&ports, endpoint, name.clone(), pod));
             listed.insert(name);
         }
     }
@@ -94,45 +95,54 @@ fn selected<'w>(world: &'w World, service: &'w Service) -> impl Iterator<Item = 
     pods.filter(move |pod| selector.is_some_and(|selector| selectors::contains(&metadata_of(*pod).labels, selector)))
 }
 
-fn of_endpoint(
-    spec: &ServiceSpec,
-    slice: &EndpointSlice,
-    endpoint: &Endpoint,
-    pod_name: String,
-    pod: Option<&Pod>,
-) -> EndpointState {
+/// Comparison of a slice's ports with those of its service. It holds for all endpoints of the slice.
+struct SlicePorts {
+    /// The first numbers, such as `80,443`.
+    numbers: String,
+    /// Ports of the service that the slice does not have, as text.
+    lacking: Option<String>,
+    /// False if all ports of the service are lacking.
+    is_usable: bool,
+}
+
+impl SlicePorts {
+    fn of(spec: &ServiceSpec, slice: &EndpointSlice) -> Self {
+        let all: BTreeSet<i32> = slice.ports.iter().filter_map(|port| port.port).collect();
+        let mut numbers: Vec<String> = all.iter().take(EXPLAINED_PORTS_MAX).map(ToString::to_string).collect();
+        if all.len() > EXPLAINED_PORTS_MAX {
+            numbers.push("...".to_owned());
+        }
+        let offered = slice.ports.iter().map(|port| port.name.as_deref().unwrap_or_default());
+        let offered: BTreeSet<&str> = offered.collect();
+        let lacking: Vec<String> = spec
+            .ports
+            .iter()
+            .filter(|port| !offered.contains(port.name.as_str()))
+            .map(|port| match port.name.as_str() {
+                "" => "port without a name".to_owned(),
+                name => format!("port {name}"),
+            })
+            .collect();
+        Self {
+            numbers: numbers.join(","),
+            lacking: (!lacking.is_empty()).then(|| text::list(&lacking, EXPLAINED_NAMES_MAX)),
+            is_usable: lacking.len() < spec.ports.len().max(1),
+        }
+    }
+}
+
+fn of_endpoint(ports: &SlicePorts, endpoint: &Endpoint, pod_name: String, pod: Option<&Pod>) -> EndpointState {
     let conditions = endpoint.conditions.unwrap_or_default();
     let is_ready = conditions.ready.unwrap_or(true);
     let is_serving = conditions.serving.unwrap_or(is_ready);
-    let numbers = slice.ports.iter().filter_map(|port| port.port).collect::<BTreeSet<_>>();
-    let numbers: Vec<String> = numbers.iter().map(ToString::to_string).collect();
     let address = endpoint.addresses.first().cloned().unwrap_or_default();
     let address = if address.contains(':') {
         format!("[{address}]")
     } else {
         address
     };
-    let has_port = |name: &String| {
-        let mut offered = slice.ports.iter();
-        offered.any(|port| port.name.as_deref().unwrap_or_default() == name)
-    };
-    let lacking: Vec<String> = spec
-        .ports
-        .iter()
-        .filter(|port| !has_port(&port.name))
-        .map(|port| {
-            format!(
-                "port {}",
-                if port.name.is_empty() {
-                    "without a name"
-                } else {
-                    &port.name
-                }
-            )
-        })
-        .collect();
-    let state = if !lacking.is_empty() {
-        format!("the pod does not offer {}", text::list(&lacking, EXPLAINED_NAMES_MAX))
+    let state = if let Some(lacking) = &ports.lacking {
+        format!("the pod does not offer {lacking}")
     } else if conditions.terminating == Some(true) && is_serving {
         "ending; gets connections only if no pod is ready".to_owned()
     } else if conditions.terminating == Some(true) {
@@ -146,8 +156,8 @@ fn of_endpoint(
     EndpointState {
         node: endpoint.node_name.clone().unwrap_or_default(),
         pod: pod_name,
-        address: format!("{address}:{}", numbers.join(",")),
-        is_ready: is_ready && lacking.len() < spec.ports.len().max(1),
+        address: format!("{address}:{}", ports.numbers),
+        is_ready: is_ready && ports.is_usable,
         state,
     }
 }

@@ -1,6 +1,9 @@
 //! Tests the answers for pods, workloads, claims and services.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 
 use serde_json::json;
 use trireme_proto::api::{
@@ -35,7 +38,7 @@ fn from_json<K: Kind>(value: &Value) -> K {
 
 /// The answer as the command line shows it.
 fn told(world: &World, object: &dyn Object) -> String {
-    let answer = why(world, object, at(600));
+    let answer = why(world, object, at(600), None);
     let lines = [answer.summary].into_iter().chain(answer.facts);
     lines.collect::<Vec<_>>().join("\n")
 }
@@ -127,7 +130,7 @@ fn a_pod_that_fits_nowhere_is_told_in_numbers() {
         "is pending: of 1,003 nodes 1,000 lack memory (largest free 1.5 GiB of 2 GiB asked), 2 are tainted gpu and 1 is \
          cordoned"
     );
-    let funnel = why(&world, &big, at(0)).funnel.expect("a funnel");
+    let funnel = why(&world, &big, at(0), None).funnel.expect("a funnel");
     let steps: Vec<_> = funnel
         .steps
         .iter()
@@ -420,7 +423,7 @@ fn jobs_tell_how_their_pods_ended() {
         "has failed: BackoffLimitExceeded: Job has reached the specified backoff limit\n\
          1 pod (sum-x): container main ended with exit code 2"
     );
-    assert_eq!(why(&world, &job, at(0)).log.unwrap().pod, "sum-x");
+    assert_eq!(why(&world, &job, at(0), None).log.unwrap().pod, "sum-x");
 }
 
 #[test]
@@ -481,6 +484,23 @@ fn services_list_their_pods_with_reasons() {
 }
 
 #[test]
+fn an_endpoint_shows_only_its_first_ports() {
+    let mut world = World::new();
+    let ports = (1..=100).map(|number| json!({"name": format!("p{number}"), "port": number}));
+    let ports: Vec<Value> = ports.collect();
+    let slice = json!({
+        "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+        "metadata": {"name": "web-1", "namespace": "default", "labels": {"kubernetes.io/service-name": "web"}},
+        "ports": ports, "endpoints": [{"addresses": ["10.1.0.2"]}],
+    });
+    add(&mut world, from_json::<EndpointSlice>(&slice));
+    let rows = services::endpoints(&world, &mk_service("default", "web"));
+    assert!(rows[0].address.ends_with(",31,32,..."), "{}", rows[0].address);
+    assert_eq!(rows[0].state, "the pod does not offer port without a name");
+    assert!(!rows[0].is_ready);
+}
+
+#[test]
 fn unknown_kinds_are_explained_by_their_conditions() {
     let world = World::new();
     let object = |status: &str| {
@@ -490,16 +510,16 @@ fn unknown_kinds_are_explained_by_their_conditions() {
         })
     };
     assert_eq!(
-        why_unknown(&world, &object("False"), at(0)).summary,
+        why_unknown(&world, &object("False"), at(0), None).summary,
         "is not ready: Broken: no license"
     );
     assert_eq!(
-        why_unknown(&world, &object("True"), at(0)).summary,
+        why_unknown(&world, &object("True"), at(0), None).summary,
         "has no problem that its status tells of"
     );
     let deleted = json!({"metadata": {"deletionTimestamp": "2023-11-14T22:13:20Z", "finalizers": ["example.com/x"]}});
     assert!(
-        why_unknown(&world, &deleted, at(60))
+        why_unknown(&world, &deleted, at(60), None)
             .summary
             .contains("held by finalizer example.com/x")
     );
@@ -517,7 +537,7 @@ fn unknown_kinds_are_explained_by_what_they_own() {
     add(&mut world, deployment);
     let site = json!({"metadata": {"name": "shop", "uid": "site"}});
     assert_eq!(
-        why_unknown(&world, &site, at(0)).facts,
+        why_unknown(&world, &site, at(0), None).facts,
         ["deployment/web has no pods, because it is scaled to 0"]
     );
 }
@@ -553,4 +573,18 @@ fn what_can_never_work_is_named() {
         told(&world, &autoscaler("True")),
         "wants a size of 3, and its target has 3\nat the maximum"
     );
+}
+
+#[test]
+fn an_explanation_gives_up_a_costly_pod() {
+    /// Each look takes a second.
+    fn clock() -> std::time::Duration {
+        static SECONDS: AtomicU64 = AtomicU64::new(0);
+        std::time::Duration::from_secs(SECONDS.fetch_add(1, Ordering::Relaxed))
+    }
+    let (mut world, pod) = (World::new(), mk_pod("default", "p"));
+    add(&mut world, mk_node("n1"));
+    add(&mut world, pod.clone());
+    assert_eq!(why(&world, &pod, at(0), None).facts, ["it fits on node n1 now"]);
+    assert!(why(&world, &pod, at(0), Some(clock)).facts.is_empty());
 }

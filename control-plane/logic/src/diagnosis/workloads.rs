@@ -52,7 +52,7 @@ impl Counts {
 }
 
 /// Explains the pods of a workload.
-fn of_pods<'w>(world: &'w World, counts: &Counts, pods: impl Iterator<Item = &'w Pod>, now: Time) -> Explanation {
+fn of_pods<'w>(counts: &Counts, pods: impl Iterator<Item = &'w Pod>, verdicts: &Verdicts<'_>) -> Explanation {
     let wanted = counts.wanted;
     if !counts.is_observed {
         return Explanation::new("has changed, and its controller has not looked at it yet")
@@ -65,7 +65,7 @@ fn of_pods<'w>(world: &'w World, counts: &Counts, pods: impl Iterator<Item = &'w
         return Explanation::new(format!("is complete: {}", counts.describe()));
     }
     let active: Vec<&Pod> = pods.filter(|pod| pods::is_active(pod)).collect();
-    let groups = groups(active.iter().copied(), &Verdicts::of(world, now));
+    let groups = groups(active.iter().copied(), verdicts);
     let mut answer = Explanation::new(format!(
         "is not complete: {}{}",
         counts.describe(),
@@ -113,7 +113,7 @@ fn with_failure(mut answer: Explanation, failure: Option<(&str, &str)>) -> Expla
     answer
 }
 
-pub(super) fn of_deployment(world: &World, deployment: &Deployment, now: Time) -> Explanation {
+pub(super) fn of_deployment(world: &World, deployment: &Deployment, verdicts: &Verdicts<'_>) -> Explanation {
     let spec = deployment.spec.clone().unwrap_or_default();
     let status = deployment.status.clone().unwrap_or_default();
     let meta = metadata_of(deployment);
@@ -133,7 +133,7 @@ pub(super) fn of_deployment(world: &World, deployment: &Deployment, now: Time) -
         is_observed: status.observed_generation >= meta.generation,
         ..Counts::default()
     };
-    let mut answer = of_pods(world, &counts, world.controlled_by::<Pod>(newest), now);
+    let mut answer = of_pods(&counts, world.controlled_by::<Pod>(newest), verdicts);
     if !old.is_empty() {
         let old = text::list(&old, EXPLAINED_NAMES_MAX);
         answer = answer.fact(format!("pods of the previous revision still run: {old}"));
@@ -160,7 +160,7 @@ fn revision(set: &ReplicaSet) -> i64 {
     revision.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-pub(super) fn of_replica_set(world: &World, set: &ReplicaSet, now: Time) -> Explanation {
+pub(super) fn of_replica_set(world: &World, set: &ReplicaSet, verdicts: &Verdicts<'_>) -> Explanation {
     let status = set.status.clone().unwrap_or_default();
     let meta = metadata_of(set);
     let counts = Counts {
@@ -169,7 +169,7 @@ pub(super) fn of_replica_set(world: &World, set: &ReplicaSet, now: Time) -> Expl
         is_observed: status.observed_generation >= meta.generation,
         ..Counts::default()
     };
-    let answer = of_pods(world, &counts, world.controlled_by::<Pod>(&meta.uid), now);
+    let answer = of_pods(&counts, world.controlled_by::<Pod>(&meta.uid), verdicts);
     let failure = conditions::find(&status.conditions, "ReplicaFailure").filter(|found| found.status == "True");
     with_failure(
         answer,
@@ -177,7 +177,11 @@ pub(super) fn of_replica_set(world: &World, set: &ReplicaSet, now: Time) -> Expl
     )
 }
 
-pub(super) fn of_replication_controller(world: &World, controller: &ReplicationController, now: Time) -> Explanation {
+pub(super) fn of_replication_controller(
+    world: &World,
+    controller: &ReplicationController,
+    verdicts: &Verdicts<'_>,
+) -> Explanation {
     let status = controller.status.clone().unwrap_or_default();
     let meta = metadata_of(controller);
     let counts = Counts {
@@ -186,7 +190,7 @@ pub(super) fn of_replication_controller(world: &World, controller: &ReplicationC
         is_observed: status.observed_generation >= meta.generation,
         ..Counts::default()
     };
-    let answer = of_pods(world, &counts, world.controlled_by::<Pod>(&meta.uid), now);
+    let answer = of_pods(&counts, world.controlled_by::<Pod>(&meta.uid), verdicts);
     let failure = conditions::find(&status.conditions, "ReplicaFailure").filter(|found| found.status == "True");
     with_failure(
         answer,
@@ -194,7 +198,7 @@ pub(super) fn of_replication_controller(world: &World, controller: &ReplicationC
     )
 }
 
-pub(super) fn of_stateful_set(world: &World, set: &StatefulSet, now: Time) -> Explanation {
+pub(super) fn of_stateful_set(world: &World, set: &StatefulSet, verdicts: &Verdicts<'_>) -> Explanation {
     let spec = set.spec.clone().unwrap_or_default();
     let status = set.status.clone().unwrap_or_default();
     let meta = metadata_of(set);
@@ -211,7 +215,7 @@ pub(super) fn of_stateful_set(world: &World, set: &StatefulSet, now: Time) -> Ex
         is_observed: status.observed_generation >= meta.generation,
         ..Counts::default()
     };
-    let answer = of_pods(world, &counts, world.controlled_by::<Pod>(&meta.uid), now);
+    let answer = of_pods(&counts, world.controlled_by::<Pod>(&meta.uid), verdicts);
     let is_incomplete = counts.is_observed && counts.available < counts.wanted;
     if is_incomplete && status.replicas < counts.wanted && spec.pod_management_policy != "Parallel" {
         return answer.fact("each pod is created only when the one before it is ready");
@@ -219,7 +223,7 @@ pub(super) fn of_stateful_set(world: &World, set: &StatefulSet, now: Time) -> Ex
     answer
 }
 
-pub(super) fn of_daemon_set(world: &World, set: &DaemonSet, now: Time) -> Explanation {
+pub(super) fn of_daemon_set(world: &World, set: &DaemonSet, verdicts: &Verdicts<'_>) -> Explanation {
     let status = set.status.clone().unwrap_or_default();
     let meta = metadata_of(set);
     let strategy = set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref());
@@ -237,10 +241,10 @@ pub(super) fn of_daemon_set(world: &World, set: &DaemonSet, now: Time) -> Explan
     if counts.is_observed && counts.wanted == 0 {
         return Explanation::new("has no pods, because no node matches its node selector, affinity and tolerations");
     }
-    of_pods(world, &counts, world.controlled_by::<Pod>(&meta.uid), now)
+    of_pods(&counts, world.controlled_by::<Pod>(&meta.uid), verdicts)
 }
 
-pub(super) fn of_job(world: &World, job: &Job, now: Time) -> Explanation {
+pub(super) fn of_job(world: &World, job: &Job, verdicts: &Verdicts<'_>) -> Explanation {
     let spec = job.spec.clone().unwrap_or_default();
     let status = job.status.clone().unwrap_or_default();
     let meta = metadata_of(job);
@@ -256,7 +260,7 @@ pub(super) fn of_job(world: &World, job: &Job, now: Time) -> Explanation {
         ));
     }
     let pods: Vec<&Pod> = world.controlled_by::<Pod>(&meta.uid).collect();
-    let all = groups(pods.iter().copied(), &Verdicts::of(world, now));
+    let all = groups(pods.iter().copied(), verdicts);
     let mut answer = if let Some(failed) = condition("Failed").or_else(|| condition("FailureTarget")) {
         Explanation::new(format!("has failed{}", text::because(&failed.reason, &failed.message)))
     } else if spec.suspend == Some(true) {

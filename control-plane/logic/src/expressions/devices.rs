@@ -2,10 +2,12 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use trireme_cel::{Bindings, Budget, Declarations, Library, LibraryType, ObjectType, Program, Type, Value};
+use trireme_cel::{
+    Bindings, Budget, Declarations, EvaluationError, Library, LibraryType, ObjectType, Program, Type, Value,
+};
 use trireme_proto::api::resource::v1::{Device, DeviceAttribute};
 
-use crate::limits::DEVICE_EXPRESSION_BYTES;
+use crate::limits::{DEVICE_ERROR_CHARACTERS, DEVICE_EXPRESSION_BYTES};
 
 /// Variable with the device.
 const DEVICE: &str = "device";
@@ -58,9 +60,11 @@ impl DeviceSelector {
         let mut bindings = Bindings::new();
         bindings.bind(DEVICE, device.0.clone());
         let value = self.0.evaluate(&bindings, budget);
-        let value = value.map_err(|error| match budget.remaining() {
-            0 => "the selectors are too costly to evaluate; use fewer loops".to_owned(),
-            _ => error.to_string(),
+        let value = value.map_err(|error| match error {
+            EvaluationError::CallLimit | EvaluationError::BudgetSpent => {
+                "the selectors are too costly to evaluate; use fewer loops".to_owned()
+            }
+            EvaluationError::Failed(message) => message.chars().take(DEVICE_ERROR_CHARACTERS).collect(),
         })?;
         value
             .as_bool()
@@ -178,6 +182,15 @@ mod tests {
             ),
             ("has(device.attributes['unknown.example.com'].size)", Some(false)),
             ("lists.range(10).all(a, a >= 0)", Some(true)),
+            (
+                "device.attributes['gpu.example.com'].model.lowerAscii().matches('^.*a100.*$')",
+                Some(true),
+            ),
+            (
+                "cel.bind(gpu, device.attributes['gpu.example.com'], gpu.model in ['a100', 'h100'] && gpu.index < 4)",
+                Some(true),
+            ),
+            ("device.driver.matches(device.driver)", Some(true)),
             // This is too costly.
             ("lists.range(100).all(a, lists.range(100).all(b, a + b >= 0))", None),
             // There is no such attribute.

@@ -11,7 +11,10 @@ use super::volumes::driver_name;
 use crate::{
     expressions::devices::DeviceSelector as Expression,
     field_error::FieldErrors,
-    limits::{CLAIM_SELECTORS, DEVICE_ALTERNATIVES, DEVICE_REQUESTS, DEVICE_SETTINGS_BYTES, DEVICES_PER_CLAIM},
+    limits::{
+        CLAIM_SELECTORS, DEVICE_ALTERNATIVES, DEVICE_REQUESTS, DEVICE_SETTINGS_BYTES, DEVICE_TOLERATIONS,
+        DEVICES_PER_CLAIM,
+    },
     validation::{names, one_of, quantities, report},
 };
 
@@ -208,6 +211,7 @@ impl Fields<'_> {
             });
         }
         errors.field("tolerations", |errors| {
+            limit(self.tolerations.len(), DEVICE_TOLERATIONS, errors);
             for (index, toleration) in self.tolerations.iter().enumerate() {
                 errors.index(index, |errors| validate_toleration(toleration, errors));
             }

@@ -11,6 +11,7 @@ use super::{
     profile::Profile,
 };
 use crate::{
+    deadline::Deadline,
     devices::DeviceCache,
     world::{PodRequest, World},
 };
@@ -30,6 +31,8 @@ pub struct Class<'a> {
     pub(crate) volumes: PodVolumes<'a>,
     /// Claims to devices.
     pub(crate) devices: PodDevices<'a>,
+    /// End of the attempt to schedule it.
+    pub(super) deadline: Deadline,
     request: PodRequest,
     profile: Arc<Profile>,
     images: Vec<NeededImage>,
@@ -42,12 +45,14 @@ impl<'a> Class<'a> {
         profile: &Arc<Profile>,
         nodes: &Nodes,
         devices: &mut DeviceCache,
+        deadline: Deadline,
     ) -> Self {
         Self {
             world,
             pod,
             volumes: PodVolumes::of(world, pod),
-            devices: PodDevices::of(world, pod, devices),
+            devices: PodDevices::of(world, pod, devices, deadline),
+            deadline,
             request: PodRequest::of(pod),
             profile: Arc::clone(profile),
             images: if profile.takes_turns() {

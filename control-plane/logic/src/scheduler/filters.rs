@@ -45,6 +45,9 @@ pub(crate) const CHANGING: &[&dyn Filter] = &[
 
 /// Returns the reasons of the first filter that has any.
 pub(super) fn check(class: &Class<'_>, node: &NodeState<'_>) -> Vec<FilterReason> {
+    if class.deadline.is_over() {
+        return vec![FilterReason::TooCostly];
+    }
     let mut reasons = Vec::new();
     for filter in FIXED.iter().chain(CHANGING) {
         filter.check(class, node, &mut reasons);

@@ -97,36 +97,50 @@ fn membership<'w>(world: &'w World, pod: &Pod) -> Membership<'w> {
 }
 
 impl<'w> Pass<'w, '_> {
-    /// Decides about a pod together with its group. Returns false if the pod is placed by itself.
-    pub(super) fn place_with_group(&mut self, pod: &'w Pod, decisions: &mut Decisions) -> bool {
+    /// Decides about a pod together with its group. Returns `None` if the pod is placed by itself, else whether it was tried.
+    pub(super) fn place_with_group(&mut self, pod: &'w Pod, decisions: &mut Decisions) -> Option<bool> {
         match membership(self.world, pod) {
-            Membership::Alone => return false,
+            Membership::Alone => None,
             Membership::Unknown(group) => {
-                if self.queue.is_ready(&owners::key_of(pod)) {
+                let is_ready = self.queue.is_ready(&owners::key_of(pod));
+                if is_ready {
                     self.refuse_members(&group, "does not exist", Reasons::default(), &[pod], decisions);
                 }
+                Some(is_ready)
             }
             Membership::Gang(group, needed) => {
                 let key = owners::key_of(group);
-                if self.decided_groups.insert(key.clone()) {
-                    self.place_group(group, &key, needed, decisions);
+                if !self.decided_groups.insert(key.clone()) {
+                    return Some(false);
                 }
+                let members = self.members_of(&key, needed);
+                let is_ready = members
+                    .waiting
+                    .iter()
+                    .any(|pod| self.queue.is_ready(&owners::key_of(*pod)));
+                if is_ready {
+                    self.place_group(group, &key, needed, &members, decisions);
+                } else {
+                    for pod in &members.waiting {
+                        if let Some(place) = self.nominated_place(pod) {
+                            self.keep_room(pod, place);
+                        }
+                    }
+                }
+                Some(is_ready)
             }
         }
-        true
     }
 
-    fn place_group(&mut self, group: &'w PodGroup, key: &ObjectKey, needed: usize, decisions: &mut Decisions) {
-        let members = self.members_of(key, needed);
+    fn place_group(
+        &mut self,
+        group: &'w PodGroup,
+        key: &ObjectKey,
+        needed: usize,
+        members: &Members<'w>,
+        decisions: &mut Decisions,
+    ) {
         let waiting = &members.waiting;
-        if !waiting.iter().any(|pod| self.queue.is_ready(&owners::key_of(*pod))) {
-            for pod in waiting {
-                if let Some(place) = self.nominated_place(pod) {
-                    self.keep_room(pod, place);
-                }
-            }
-            return;
-        }
         if self.reported.len() >= self.limits.reports {
             // The next pass tries the group.
             return;
@@ -142,8 +156,12 @@ impl<'w> Pass<'w, '_> {
             self.within = domain;
             let trial = self.try_group(waiting, &decisions.claim_steps);
             self.release(&trial.placed);
+            if self.deadline.is_over() {
+                reasons = Refusal::too_costly().reasons;
+                break;
+            }
             if trial.placed.len() >= members.missing {
-                self.start_group(key, trial, &members, decisions);
+                self.start_group(key, trial, members, decisions);
                 self.within = None;
                 return;
             }
@@ -234,11 +252,14 @@ impl<'w> Pass<'w, '_> {
         let mut trial = Trial::default();
         let claimants = self.claimants.len();
         for pod in waiting {
+            if self.deadline.is_over() {
+                break;
+            }
             let class = self.class_of(pod);
             match self.find_with_claims(&class, &[taken, &trial.steps]) {
                 Ok((place, claims)) => {
                     self.keep_room(pod, place);
-                    self.claim_volumes(&class, place);
+                    self.claim_volumes(&class.volumes, place);
                     if let Claims::Open(steps) = claims {
                         self.nodes.given_devices().add(self.world, &steps);
                         trial.steps.extend(steps);
@@ -259,9 +280,12 @@ impl<'w> Pass<'w, '_> {
     fn find_with_claims(&mut self, class: &Class<'w>, taken: &[&[ClaimStep]]) -> Result<(usize, Claims), Refusal> {
         let best = self.find(class)?;
         for place in std::iter::once(best).chain(0..self.nodes.len()) {
+            let suits = place == best || (self.is_within(place) && self.check_place(class, place).is_empty());
+            if !suits {
+                continue;
+            }
             let claims = self.claims_at(class, place, taken);
-            let is_possible = !matches!(claims, Claims::Taken);
-            if is_possible && (place == best || (self.is_within(place) && self.check_place(class, place).is_empty())) {
+            if !matches!(claims, Claims::Taken) {
                 return Ok((place, claims));
             }
         }
@@ -290,7 +314,7 @@ impl<'w> Pass<'w, '_> {
         missing: usize,
         decisions: &mut Decisions,
     ) -> bool {
-        if self.is_over_time(group) {
+        if self.deadline.is_over() || self.is_over_time(group) {
             return false;
         }
         let (preemptions, count) = (self.preemptions.clone(), decisions.preemptions.len());
@@ -303,7 +327,7 @@ impl<'w> Pass<'w, '_> {
                 trial.placed.push((class, place));
             }
         }
-        if trial.placed.len() < missing {
+        if trial.placed.len() < missing || self.deadline.is_over() {
             self.release(&trial.placed);
             self.preemptions = preemptions;
             self.searches.clear();

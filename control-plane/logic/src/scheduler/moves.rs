@@ -5,13 +5,14 @@
 
 use std::cmp::Reverse;
 
+use prost::Message;
 use trireme_proto::api::{core::v1::Pod, meta::v1::Time};
 
 use super::{NodeState, Options, Scheduler, is_ours, pass::Pass, profile::Profiles};
 use crate::{
     facts::{pods, times},
     kind::metadata_of,
-    limits::{MOVE_GAIN_PERCENT, MOVES_CONSIDERED},
+    limits::{MOVE_GAIN_PERCENT, MOVED_RULES_BYTES, MOVES_CONSIDERED},
     world::{PodRequest, World},
 };
 
@@ -50,6 +51,8 @@ pub fn moves<'p>(
         ..Scheduler::default()
     };
     scheduler.nodes.refresh(world);
+    // This search has no deadline.
+    running.retain(|pod| rules_bytes(pod) <= MOVED_RULES_BYTES);
     running.sort_by_cached_key(|pod| {
         let place = scheduler.nodes.place(&pods::spec(pod).node_name);
         Reverse(place.map(|place| used_percent(&scheduler.nodes.at(place))))
@@ -103,6 +106,15 @@ impl<'w> Pass<'w, '_> {
         self.keep_room(pod, from);
         false
     }
+}
+
+/// Returns the size of the rules that are compared with nodes and other pods.
+fn rules_bytes(pod: &Pod) -> usize {
+    let spec = pods::spec(pod);
+    let affinity = spec.affinity.iter().map(Message::encoded_len);
+    let tolerations = spec.tolerations.iter().map(Message::encoded_len);
+    let constraints = spec.topology_spread_constraints.iter().map(Message::encoded_len);
+    affinity.chain(tolerations).chain(constraints).sum()
 }
 
 /// Returns the requested percentage of CPU or memory, whichever is higher.

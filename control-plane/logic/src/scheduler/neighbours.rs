@@ -32,6 +32,7 @@ use super::{
     shape::{UNFIT, node_rules},
 };
 use crate::{
+    deadline::Deadline,
     facts::{
         pods,
         scheduling::{depends_on_other_pods, has_affinity_terms, pod_affinity},
@@ -52,6 +53,8 @@ pub(super) struct Neighbours<'w> {
     numbers: BTreeMap<GroupKey<'w>, usize>,
     /// Pods that were assigned in this pass, with their places and 1; or -1 if that was taken back.
     assigned: Vec<(&'w Pod, usize, i64)>,
+    /// End of the present attempt. A group that is made after it is incomplete, and the pass ends.
+    pub(super) deadline: Deadline,
 }
 
 /// Properties that the pods of a group share.
@@ -90,6 +93,7 @@ impl<'w> Neighbours<'w> {
             groups: Vec::new(),
             numbers: BTreeMap::new(),
             assigned: Vec::new(),
+            deadline: Deadline::default(),
         }
     }
 
@@ -129,7 +133,7 @@ impl<'w> Neighbours<'w> {
                         selector: &NO_SELECTOR,
                     }),
                 };
-                let group = Group::new(self.world, pod, profile, peers.as_ref(), nodes);
+                let group = Group::new(self.world, pod, profile, peers.as_ref(), nodes, self.deadline);
                 self.groups.push(group);
                 self.groups.len() - 1
             }
@@ -252,6 +256,7 @@ impl<'w> Group<'w> {
         profile: &Arc<Profile>,
         peers: Option<&Peers<'w>>,
         nodes: &mut Nodes,
+        deadline: Deadline,
     ) -> Self {
         Self {
             profile: Arc::clone(profile),
@@ -261,7 +266,7 @@ impl<'w> Group<'w> {
                 (None, _) => Spread::of(world, pod, nodes),
             },
             needs_all_labels: peers.is_none() || profile.spread.is_some(),
-            affinity: Affinity::of(world, pod, nodes),
+            affinity: Affinity::of(world, pod, nodes, deadline),
             buckets: None,
             seen: 0,
         }

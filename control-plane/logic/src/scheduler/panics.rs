@@ -25,6 +25,7 @@ impl Scheduler {
         }
         *self = Self {
             limits: self.limits,
+            clock: self.clock,
             panicked,
             ..Self::default()
         };

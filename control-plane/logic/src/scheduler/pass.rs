@@ -1,6 +1,10 @@
 //! One pass of the scheduler.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use trireme_proto::api::core::v1::Pod;
 
@@ -10,6 +14,7 @@ use super::{
         self,
         node_affinity::only_node,
         volume_limits::{self, Attachments},
+        volumes::PodVolumes,
     },
     gang::{Domain, Rooms, totals_within},
     is_ours,
@@ -22,8 +27,10 @@ use super::{
     shape::{Shapes, UNFIT},
 };
 use crate::{
+    deadline::{Clock, Deadline},
     devices::DeviceCache,
     facts::{owners, pods},
+    limits::{ATTEMPT_MS, FREE_ATTEMPT_MS},
     object::ObjectKey,
     world::World,
 };
@@ -34,6 +41,9 @@ pub(super) struct Pass<'w, 's> {
     pub(super) options: &'s Options,
     pub(super) limits: Limits,
     pub(super) now_ms: u64,
+    pub(super) clock: Option<Clock>,
+    /// End of the present attempt.
+    pub(super) deadline: Deadline,
     pub(super) profiles: &'s Profiles,
     pub(super) queue: &'s mut Queue,
     pub(super) reported: &'s mut Vec<ObjectKey>,
@@ -86,12 +96,26 @@ pub(super) struct Refusal {
     pub(super) helpable: usize,
 }
 
+impl Refusal {
+    /// Returns the refusal of a pod whose attempt reached its deadline.
+    pub(super) fn too_costly() -> Self {
+        let mut refusal = Self::default();
+        refusal.reasons.add(&FilterReason::TooCostly, 1);
+        refusal
+    }
+}
+
 impl<'w> Pass<'w, '_> {
     /// Decides about pods in this order.
     pub(super) fn run(mut self, turns: &[QueuePosition]) -> Decisions {
         let mut decisions = Decisions::default();
+        let now = self.clock.unwrap_or(Duration::default);
+        let served =
+            |decisions: &Decisions| decisions.bindings.len() + decisions.waiting.len() + decisions.preemptions.len();
+        let mut spent = Duration::ZERO;
+        let mut charges: BTreeMap<&str, Duration> = BTreeMap::new();
         for turn in turns {
-            if self.is_at_limit(&decisions) {
+            if self.is_at_limit(&decisions) || spent >= Duration::from_millis(self.limits.time_ms) {
                 break;
             }
             *self.deciding = Some(Arc::clone(&turn.pod));
@@ -99,29 +123,64 @@ impl<'w> Pass<'w, '_> {
                 self.queue.remove(&turn.pod);
                 continue;
             };
-            if self.place_with_group(pod, &mut decisions) {
+            let (began, served_before) = (now(), served(&decisions));
+            self.begin_attempt();
+            if !self.decide(pod, &turn.pod, &mut decisions) {
                 continue;
             }
-            let nominated = self.nominated_place(pod);
-            if let Some(place) = nominated.filter(|_| !self.queue.is_ready(&turn.pod)) {
-                self.keep_room(pod, place);
-                if !pods::status(pod).nominated_node_name.is_empty() {
-                    // The replacements of its victims must not take the volumes either.
-                    let class = self.class_of(pod);
-                    self.claim_volumes(&class, place);
+            let took = now().saturating_sub(began);
+            spent += took;
+            let free = Duration::from_millis(FREE_ATTEMPT_MS * (served(&decisions) - served_before) as u64);
+            let charge = charges.entry(turn.pod.namespace.as_str()).or_default();
+            *charge += took.saturating_sub(free);
+            if self.deadline.is_over() {
+                if served(&decisions) == served_before {
+                    *charge = Duration::MAX;
+                    self.queue.try_again(&turn.pod, self.now_ms);
                 }
-                continue;
-            }
-            let class = self.class_of(pod);
-            match self.find(&class) {
-                Ok(place) => self.assign(&class, place, &mut decisions),
-                Err(refusal) => self.refuse(&class, refusal, &mut decisions),
+                break;
             }
         }
         *self.deciding = None;
+        for (namespace, charge) in charges {
+            self.queue.charge(namespace, charge);
+        }
         // Assigned pods leave the queue once the world shows their nodes.
         decisions.more = self.queue.ready_count() > decisions.bindings.len();
         decisions
+    }
+
+    /// Sets the deadline for one pod or group.
+    fn begin_attempt(&mut self) {
+        let time = Duration::from_millis(ATTEMPT_MS + self.nodes.len() as u64);
+        self.deadline = Deadline::after(self.clock, time);
+        self.neighbours.deadline = self.deadline;
+    }
+
+    /// Decides about a pod, or about its group. Returns false if it only keeps its room.
+    fn decide(&mut self, pod: &'w Pod, key: &ObjectKey, decisions: &mut Decisions) -> bool {
+        let is_ready = self.queue.is_ready(key);
+        if let Some(is_tried) = self.place_with_group(pod, decisions) {
+            return is_tried;
+        }
+        if let Some(place) = self.nominated_place(pod).filter(|_| !is_ready) {
+            self.keep_room(pod, place);
+            if !pods::status(pod).nominated_node_name.is_empty() {
+                // The replacements of its victims must not take the volumes either.
+                self.claim_volumes(&PodVolumes::of(self.world, pod), place);
+            }
+            return false;
+        }
+        if self.queue.is_resting(key) {
+            return false;
+        }
+        let class = self.class_of(pod);
+        match self.find(&class) {
+            _ if self.deadline.is_over() => self.refuse(&class, Refusal::too_costly(), decisions),
+            Ok(place) => self.assign(&class, place, decisions),
+            Err(refusal) => self.refuse(&class, refusal, decisions),
+        }
+        true
     }
 
     /// True if the pass has done as much work as it may.
@@ -135,7 +194,7 @@ impl<'w> Pass<'w, '_> {
     pub(super) fn class_of(&mut self, pod: &'w Pod) -> Class<'w> {
         let profile = self.profiles.of(pod);
         let profile = profile.expect("only pods with a profile are in the queue");
-        Class::new(self.world, pod, profile, self.nodes, self.devices)
+        Class::new(self.world, pod, profile, self.nodes, self.devices, self.deadline)
     }
 
     /// Finds a node for a pod: the one on which room is kept for it, or the best.
@@ -221,7 +280,7 @@ impl<'w> Pass<'w, '_> {
             let (nominated, why) = self.make_room(class, &refusal, decisions);
             if let Some(place) = nominated {
                 self.keep_room(class.pod, place);
-                self.claim_volumes(class, place);
+                self.claim_volumes(&class.volumes, place);
                 self.nodes.at(place).name.clone_into(&mut nominated_node);
             }
             if !why.is_empty() {
@@ -325,12 +384,12 @@ impl<'w> Pass<'w, '_> {
     }
 
     /// Notes the volumes that a pod uses on a node.
-    pub(super) fn claim_volumes(&mut self, class: &Class<'w>, place: usize) {
-        if !class.volumes.are_none() {
+    pub(super) fn claim_volumes(&mut self, volumes: &PodVolumes<'_>, place: usize) {
+        if !volumes.are_none() {
             self.claimants.push(Claimant {
                 place,
-                attachments: class.volumes.attachments().clone(),
-                exclusive: class.volumes.exclusive().to_vec(),
+                attachments: volumes.attachments().clone(),
+                exclusive: volumes.exclusive().to_vec(),
             });
         }
     }
@@ -338,7 +397,7 @@ impl<'w> Pass<'w, '_> {
     fn bind(&mut self, class: &Class<'w>, place: usize) -> Binding {
         let pod = class.pod;
         self.keep_room(pod, place);
-        self.claim_volumes(class, place);
+        self.claim_volumes(&class.volumes, place);
         let next = (place + 1) % self.nodes.len();
         if class.profile().takes_turns() {
             *self.turn = next;

@@ -209,6 +209,9 @@ impl<'w> Pass<'w, '_> {
         searched.catch_up(self.nodes);
         let mut found = Vec::new();
         for place in places[start..].iter().chain(&places[..start]) {
+            if self.deadline.is_over() {
+                break;
+            }
             self.shapes.charge(1);
             let result = searched.results.entry(*place).or_insert_with(|| {
                 self.shapes.charge(NODES_JUDGED_PER_VICTIM_SEARCH);
@@ -221,6 +224,10 @@ impl<'w> Pass<'w, '_> {
                     break;
                 }
             }
+        }
+        if self.deadline.is_over() {
+            // A search that was cut short has too many victims.
+            return Vec::new();
         }
         if let Some(key) = shared {
             self.searches.insert(key, searched);
@@ -280,6 +287,7 @@ impl<'w> Pass<'w, '_> {
         if is_possible {
             // Pods whose end would break a budget stay first.
             let breaks = self.breaks_budgets(&staying);
+            let breaks = breaks.into_iter().chain(std::iter::repeat(false));
             let (breaking, others): (Vec<_>, Vec<_>) =
                 staying.iter().copied().zip(breaks).partition(|(_, breaks)| *breaks);
             for (other, breaks) in breaking.into_iter().chain(others) {
@@ -300,7 +308,7 @@ impl<'w> Pass<'w, '_> {
         is_possible.then(|| Candidate::new(place, victims, broken_budgets, now))
     }
 
-    /// Tells for each pod whether its end, after those before it, breaks a budget.
+    /// Tells for each pod whether its end, after those before it, breaks a budget. The list ends at the deadline.
     fn breaks_budgets(&self, list: &[&'w Pod]) -> Vec<bool> {
         let mut taken = BTreeMap::new();
         let breaks = |pod: &&'w Pod| {
@@ -314,7 +322,10 @@ impl<'w> Pass<'w, '_> {
             }
             breaks
         };
-        list.iter().map(breaks).collect()
+        list.iter()
+            .take_while(|_| !self.deadline.is_over())
+            .map(breaks)
+            .collect()
     }
 
     /// True if a pod of lower priority is about to end on the node.

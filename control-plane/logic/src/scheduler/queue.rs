@@ -3,6 +3,8 @@
 //! A refused pod sleeps until something happens in the cluster that can help it, and at least for a pause that doubles with
 //! each refusal. So thousands of pods without a node cost nothing.
 //!
+//! A namespace whose pods take much time rests: none of its pods is tried, so that other namespaces and the API get their turn.
+//!
 //! The queue follows the changes of the world. It may know less than the world that a pass reads, but never more. A change
 //! that comes after a pass has begun wakes the pods which that pass refuses, so none sleeps through it.
 
@@ -10,6 +12,7 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
+    time::Duration,
 };
 
 use trireme_proto::api::core::v1::Pod;
@@ -18,7 +21,10 @@ use super::{events::ClusterEvents, is_ours, profile::Profiles};
 use crate::{
     facts::{owners, pods, scheduling::group_of, times},
     kind::metadata_of,
-    limits::{EARLY_ATTEMPTS, REFUSED_POD_PAUSE_MAX_MS, REFUSED_POD_PAUSE_MS, REFUSED_POD_RETRY_MS},
+    limits::{
+        COSTLY_ATTEMPTS, EARLY_ATTEMPTS, REFUSED_POD_PAUSE_MAX_MS, REFUSED_POD_PAUSE_MS, REFUSED_POD_RETRY_MS,
+        REST_CHARGE_MS, REST_MAX_MS, REST_MS_PER_CHARGED_MS,
+    },
     object::ObjectKey,
     world::{Change, World},
 };
@@ -41,6 +47,17 @@ pub(super) struct Queue {
     holders: BTreeSet<QueuePosition>,
     /// Events since the last pass began.
     events: ClusterEvents,
+    /// Namespaces whose rest begins with the next pass, with its milliseconds.
+    charged: Vec<(String, u64)>,
+    resting: BTreeMap<String, Rest>,
+}
+
+/// Time in which the pods of a namespace are not tried.
+#[derive(Debug, Default)]
+struct Rest {
+    until_ms: u64,
+    /// Pods that are ready afterwards.
+    ready: BTreeSet<QueuePosition>,
 }
 
 /// Place in the order in which pods are tried: by priority, then those for which room is kept, then by age.
@@ -170,7 +187,7 @@ impl Queue {
         self.holders.remove(&waiting.turn);
         match waiting.state {
             State::Ready => {
-                self.ready.remove(&waiting.turn);
+                self.ready_of(&key).remove(&waiting.turn);
             }
             State::Pausing(until_ms) => {
                 self.pausing.remove(&(until_ms, Arc::clone(&key)));
@@ -189,6 +206,7 @@ impl Queue {
     ///
     /// It also wakes at most `most` pods. If more are due it returns none, so that no pod gets ahead of one that still sleeps.
     pub(super) fn begin_pass(&mut self, now_ms: u64, most: usize) -> Vec<QueuePosition> {
+        self.update_rests(now_ms);
         let mut allowed = 0..most;
         while let Some(pod) = self.next_to_wake(now_ms) {
             if allowed.next().is_none() {
@@ -215,6 +233,55 @@ impl Queue {
         all.into_iter().collect()
     }
 
+    /// Lets a namespace rest if its pods took much time in this pass.
+    pub(super) fn charge(&mut self, namespace: &str, time: Duration) {
+        let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        if time_ms >= REST_CHARGE_MS {
+            let rest_ms = time_ms.saturating_mul(REST_MS_PER_CHARGED_MS).min(REST_MAX_MS);
+            self.charged.push((namespace.to_owned(), rest_ms));
+        }
+    }
+
+    /// Ends and begins rests.
+    fn update_rests(&mut self, now_ms: u64) {
+        for (_, rest) in self.resting.extract_if(.., |_, rest| rest.until_ms <= now_ms) {
+            self.ready.extend(rest.ready);
+        }
+        for (namespace, rest_ms) in std::mem::take(&mut self.charged) {
+            // Several namespaces that take turns must not fill the time.
+            let until_ms = now_ms + rest_ms * (self.resting.len() as u64 + 1);
+            let own = self.ready.extract_if(.., |turn| turn.pod.namespace == namespace);
+            let own: Vec<QueuePosition> = own.collect();
+            let rest = self.resting.entry(namespace).or_default();
+            rest.until_ms = until_ms;
+            rest.ready.extend(own);
+        }
+    }
+
+    /// Returns the set that has the pod if it is ready.
+    fn ready_of(&mut self, pod: &ObjectKey) -> &mut BTreeSet<QueuePosition> {
+        match self.resting.get_mut(pod.namespace.as_str()) {
+            Some(rest) => &mut rest.ready,
+            None => &mut self.ready,
+        }
+    }
+
+    /// True if the pod's namespace rests.
+    pub(super) fn is_resting(&self, pod: &ObjectKey) -> bool {
+        self.resting.contains_key(pod.namespace.as_str())
+    }
+
+    /// Wakes a pod whose attempt reached its deadline, unless it was refused often.
+    pub(super) fn try_again(&mut self, pod: &Arc<ObjectKey>, now_ms: u64) {
+        if self
+            .pods
+            .get(pod)
+            .is_some_and(|waiting| waiting.refusals < COSTLY_ATTEMPTS)
+        {
+            self.wake(pod, now_ms);
+        }
+    }
+
     /// Returns a sleeping pod that the latest events can help, or that has slept for the longest time allowed.
     fn next_to_wake(&self, now_ms: u64) -> Option<Arc<ObjectKey>> {
         let mut helped = self
@@ -230,7 +297,7 @@ impl Queue {
 
     /// True if the next pass tries the pod.
     pub(super) fn is_ready(&self, pod: &ObjectKey) -> bool {
-        self.pods.get(pod).is_some_and(|waiting| waiting.state == State::Ready)
+        !self.is_resting(pod) && self.pods.get(pod).is_some_and(|waiting| waiting.state == State::Ready)
     }
 
     /// Returns the node on which room is kept for a pod.
@@ -324,7 +391,7 @@ impl Queue {
         }
         match state {
             State::Ready => {
-                self.ready.insert(waiting.turn.clone());
+                self.ready_of(&key).insert(waiting.turn.clone());
             }
             State::Pausing(until_ms) => {
                 self.pausing.insert((until_ms, Arc::clone(&key)));
@@ -339,7 +406,12 @@ impl Queue {
 
     /// Returns the number of ready, of pausing and of sleeping pods.
     pub(super) fn lengths(&self) -> [usize; 3] {
-        [self.ready.len(), self.pausing.len(), self.sleeping_since.len()]
+        let resting: usize = self.resting.values().map(|rest| rest.ready.len()).sum();
+        [
+            self.ready.len(),
+            self.pausing.len() + resting,
+            self.sleeping_since.len(),
+        ]
     }
 
     /// Returns the number of pods to try in the next pass.
@@ -352,7 +424,7 @@ impl Queue {
         let mut sleeping = self.sleeping.iter().filter(|(_, pods)| !pods.is_empty());
         let wakes_some = sleeping.any(|(wakes_on, _)| wakes_on.intersects(self.events));
         let tries_early = (1..=EARLY_ATTEMPTS).contains(&self.pausing.len());
-        if !self.is_filled || !self.ready.is_empty() || wakes_some || tries_early {
+        if !self.is_filled || !self.ready.is_empty() || wakes_some || tries_early || !self.charged.is_empty() {
             return Some(0);
         }
         let pause_end = self.pausing.first().map(|(until_ms, _)| *until_ms);
@@ -360,7 +432,8 @@ impl Queue {
             .sleeping_since
             .first()
             .map(|(since_ms, _)| since_ms + REFUSED_POD_RETRY_MS);
-        pause_end.into_iter().chain(retry).min()
+        let rest_ends = self.resting.values().map(|rest| rest.until_ms);
+        pause_end.into_iter().chain(retry).chain(rest_ends).min()
     }
 }
 

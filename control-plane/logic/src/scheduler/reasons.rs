@@ -66,6 +66,8 @@ pub enum FilterReason {
     TooManyVolumes,
     /// The pod's group runs in another domain of the topology that it is bound to.
     OtherDomain,
+    /// The attempt to find a node reached its deadline.
+    TooCostly,
     /// The pod waits for others of its group.
     PodGroup {
         /// Text about the missing resource or condition.
@@ -106,6 +108,7 @@ impl fmt::Display for FilterReason {
             Self::NoVolumeToBind => formatter.write_str("node(s) didn't find available persistent volumes to bind"),
             Self::NotEnoughStorage => formatter.write_str("node(s) did not have enough free storage"),
             Self::DevicesElsewhere => formatter.write_str("resourceclaim not available on the node"),
+            Self::TooCostly => formatter.write_str("the pod's rules and claims take too long to evaluate"),
             Self::NoDevices => formatter.write_str("cannot allocate all claims"),
             Self::TooManyVolumes => formatter.write_str("node(s) exceed max volume count"),
             Self::OtherDomain => formatter.write_str("node(s) were in another domain than the pod's group"),
@@ -119,7 +122,7 @@ impl fmt::Display for FilterReason {
 impl FilterReason {
     /// True if the reason is the pod itself, and no node can help.
     pub fn is_of_pod(&self) -> bool {
-        matches!(self, Self::Claims { .. } | Self::PodGroup { .. })
+        matches!(self, Self::Claims { .. } | Self::TooCostly | Self::PodGroup { .. })
     }
 
     /// True if the node can become suitable because some of its pods end.
@@ -149,6 +152,7 @@ impl FilterReason {
             | Self::DevicesElsewhere
             | Self::NoDevices
             | Self::OtherDomain
+            | Self::TooCostly
             | Self::PodGroup { .. } => false,
         }
     }
@@ -160,6 +164,7 @@ impl FilterReason {
             Self::NodeName | Self::OtherNode | Self::NodeAffinity | Self::OtherDomain => ClusterEvents::NODE_LABELS,
             Self::PodGroup { .. } => ClusterEvents::POD_GROUPS,
             Self::NodePorts => ClusterEvents::POD_GONE,
+            Self::TooCostly => ClusterEvents::default(),
             Self::TooManyPods | Self::Insufficient { .. } => ClusterEvents::POD_GONE | ClusterEvents::NODE_RESOURCES,
             Self::PodAffinity | Self::PodAntiAffinity | Self::ExistingPodAntiAffinity => {
                 ClusterEvents::POD_GONE | ClusterEvents::POD_MOVED | ClusterEvents::NODE_LABELS

@@ -183,6 +183,10 @@ impl Shapes {
         }
         shape.last_lookup = self.lookups;
         self.judged += shape.catch_up(class, nodes);
+        if class.deadline.is_over() {
+            // The next pod of this shape judges all nodes again.
+            shape.layout = 0;
+        }
         shape
     }
 

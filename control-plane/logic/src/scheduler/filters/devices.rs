@@ -12,9 +12,10 @@ use trireme_proto::api::{
 
 use super::Filter;
 use crate::{
+    deadline::Deadline,
     devices::{Demand, DeviceCache, allocate},
     facts::{device_claims, owners},
-    limits::CLAIM_USERS,
+    limits::{CLAIM_USERS, SCHEDULING_RULES_BYTES},
     object::ObjectKey,
     scheduler::{claim_steps::ClaimStep, class::Class, node_selector, node_state::NodeState, reasons::FilterReason},
     world::{DeviceUsage, World},
@@ -42,7 +43,7 @@ pub(crate) struct PodDevices<'w> {
 
 impl<'w> PodDevices<'w> {
     /// Returns the claims of a pod.
-    pub(in crate::scheduler) fn of(world: &'w World, pod: &Pod, cache: &mut DeviceCache) -> Self {
+    pub(in crate::scheduler) fn of(world: &'w World, pod: &Pod, cache: &mut DeviceCache, deadline: Deadline) -> Self {
         let mut devices = Self {
             problem: None,
             allocated: Vec::new(),
@@ -51,8 +52,8 @@ impl<'w> PodDevices<'w> {
             are_common: false,
             in_use: world.device_usage(),
         };
-        for used in device_claims::claims_of(pod) {
-            if let Err(problem) = devices.add(world, pod, &used, cache) {
+        for used in device_claims::claims_of(pod).take_while(|_| !deadline.is_over()) {
+            if let Err(problem) = devices.add(world, pod, &used, cache, deadline) {
                 devices.problem = Some(problem);
                 break;
             }
@@ -66,6 +67,7 @@ impl<'w> PodDevices<'w> {
         pod: &Pod,
         used: &device_claims::ClaimUse<'_>,
         cache: &mut DeviceCache,
+        deadline: Deadline,
     ) -> Result<(), String> {
         let Some(name) = used.claim else {
             // A template can need no claim.
@@ -97,7 +99,7 @@ impl<'w> PodDevices<'w> {
         }
         match &status.allocation {
             Some(allocation) => self.allocated.push(allocation),
-            None => self.demands.push(Demand::of(world, cache, claim)?),
+            None => self.demands.push(Demand::of(world, cache, claim, deadline)?),
         }
         if !is_reserved || status.allocation.is_none() {
             self.open.push((key, status));
@@ -116,7 +118,9 @@ impl<'w> PodDevices<'w> {
             return None;
         }
         let keys: Option<Vec<Vec<u8>>> = self.demands.iter().map(Demand::local_key).collect();
+        // The key outlasts the claims.
         keys.map(|keys| keys.concat())
+            .filter(|key| key.len() <= SCHEDULING_RULES_BYTES)
     }
 
     /// True if the pod can be bound as soon as it has a node.
@@ -126,7 +130,7 @@ impl<'w> PodDevices<'w> {
 
     /// Returns the devices that each claim without devices gets on a node. `None` if one gets none. Those that get devices by
     /// another pod of this pass are left out.
-    fn on(&self, node: &NodeState<'_>) -> Option<BTreeMap<&ObjectKey, AllocationResult>> {
+    fn on(&self, node: &NodeState<'_>, deadline: Deadline) -> Option<BTreeMap<&ObjectKey, AllocationResult>> {
         let mut own = DeviceUsage::default();
         let mut found = BTreeMap::new();
         for demand in &self.demands {
@@ -137,7 +141,7 @@ impl<'w> PodDevices<'w> {
                 continue;
             }
             let others = [self.in_use, node.given_devices.usage(), &own];
-            let allocation = allocate(demand, others, (node.name, node.labels))?;
+            let allocation = allocate(demand, others, (node.name, node.labels), deadline)?;
             own.add(&allocation);
             found.insert(&demand.claim, allocation);
         }
@@ -146,7 +150,8 @@ impl<'w> PodDevices<'w> {
 
     /// Returns the steps after which the pod can use its claims on the node, or `None` if it cannot.
     pub(in crate::scheduler) fn steps(&self, pod: &Pod, node: &NodeState<'_>) -> Option<Vec<ClaimStep>> {
-        let mut allocations = self.on(node)?;
+        // The filter has made this search in time. No pod of a group may fail here.
+        let mut allocations = self.on(node, Deadline::default())?;
         // Another pod of this pass changes the other claims. The next pass adds this pod to their users.
         let open = self
             .open
@@ -184,7 +189,7 @@ impl Filter for DynamicResources {
         }
         if !devices.allocated.iter().all(|allocation| reaches(node, allocation)) {
             reasons.push(FilterReason::DevicesElsewhere);
-        } else if !devices.demands.is_empty() && devices.on(node).is_none() {
+        } else if !devices.demands.is_empty() && devices.on(node, class.deadline).is_none() {
             reasons.push(FilterReason::NoDevices);
         }
     }

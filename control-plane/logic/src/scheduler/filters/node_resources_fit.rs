@@ -1,7 +1,10 @@
 //! Excludes nodes with too few free resources. Each shortage is a separate reason.
 
 use super::Filter;
-use crate::scheduler::{class::Class, node_state::NodeState, reasons::FilterReason};
+use crate::{
+    limits::SHORTAGES_PER_NODE,
+    scheduler::{class::Class, node_state::NodeState, reasons::FilterReason},
+};
 
 /// Free resources.
 pub(crate) struct NodeResourcesFit;
@@ -14,7 +17,7 @@ impl Filter for NodeResourcesFit {
         }
         let mut check = |resource: &str, wanted: i64, used: i64, offered: i64| {
             // A resource that the pod does not request cannot exclude a node, even if the node is overcommitted.
-            if wanted > 0 && wanted > offered.saturating_sub(used) {
+            if wanted > 0 && wanted > offered.saturating_sub(used) && reasons.len() < SHORTAGES_PER_NODE {
                 reasons.push(FilterReason::Insufficient {
                     resource: resource.to_owned(),
                 });

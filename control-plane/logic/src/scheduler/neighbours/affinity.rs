@@ -8,8 +8,9 @@ use trireme_proto::{
     selector::LabelSelector,
 };
 
-use super::terms::{Domains, Effect, RunningTerms, Terms, is_about};
+use super::terms::{Domains, Effect, RunningTerms, Terms, is_about, is_local};
 use crate::{
+    deadline::Deadline,
     facts::pods,
     kind::metadata_of,
     scheduler::{nodes::Nodes, reasons::FilterReason},
@@ -47,7 +48,7 @@ pub(super) struct Affinity<'w> {
 
 impl<'w> Affinity<'w> {
     /// Counts the existing pods for the group of `pod`.
-    pub(super) fn of(world: &'w World, pod: &'w Pod, nodes: &mut Nodes) -> Self {
+    pub(super) fn of(world: &'w World, pod: &'w Pod, nodes: &mut Nodes, deadline: Deadline) -> Self {
         let terms = Terms::of(pod);
         let mut topology = |term: &PodAffinityTerm| nodes.topology(&term.topology_key);
         let mut affinity = Self {
@@ -66,30 +67,30 @@ impl<'w> Affinity<'w> {
             attracting: Vec::new(),
             compared: 0,
         };
-        affinity.count_running(nodes);
+        affinity.count_running(nodes, deadline);
         affinity
     }
 
     /// Counts the running pods that match a term.
-    fn count_running(&mut self, nodes: &Nodes) {
+    fn count_running(&mut self, nodes: &Nodes, deadline: Deadline) {
         let (world, namespace) = (self.world, metadata_of(self.pod).namespace.as_str());
         // A pod must match all required terms, so those that match the first one include it.
         let near = self.terms.near.first().into_iter();
         let preferred = self.terms.preferred.iter().map(|(_, term)| *term);
         let terms: Vec<&'w PodAffinityTerm> = near.chain(self.terms.away).chain(preferred).collect();
         let mut found: Vec<&'w Pod> = Vec::new();
-        for term in terms {
-            let is_own_namespace = term.namespaces.is_empty() && term.namespace_selector.is_none();
-            let namespace = if is_own_namespace { namespace } else { "" };
+        for term in terms.into_iter().take_while(|_| !deadline.is_over()) {
+            let namespace = if is_local(term) { namespace } else { "" };
             if let Some(selector) = &term.label_selector {
                 let labels = LabelSelector::from_map(&selector.match_labels);
                 found.extend(world.perhaps_selected::<Pod>(namespace, &labels));
             }
+            // Several terms can find the same pod.
+            found.sort_by_key(|pod| std::ptr::from_ref::<Pod>(pod).addr());
+            found.dedup_by(|one, other| std::ptr::eq(*one, *other));
         }
-        // Several terms can find the same pod.
-        found.sort_by_key(|pod| std::ptr::from_ref::<Pod>(pod).addr());
-        found.dedup_by(|one, other| std::ptr::eq(*one, *other));
-        for pod in found.into_iter().filter(|pod| !pods::is_finished(pod)) {
+        let running = found.into_iter().filter(|pod| !pods::is_finished(pod));
+        for pod in running.take_while(|_| !deadline.is_over()) {
             if let Some(place) = nodes.place(&pods::spec(pod).node_name) {
                 self.note(pod, place, nodes, 1);
             }

@@ -1,7 +1,9 @@
 //! Affinity terms of the pods that run already. Replicas have the same terms, so each is kept once, with the number of its
 //! pods in each topology domain.
+//!
+//! Every pass reads them, so each namespace has a limit. A term beyond it decides only where its own pod goes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use trireme_proto::api::core::v1::{Namespace, Pod, PodAffinityTerm};
@@ -9,6 +11,7 @@ use trireme_proto::api::core::v1::{Namespace, Pod, PodAffinityTerm};
 use crate::{
     facts::{pods, scheduling::pod_affinity, selectors},
     kind::metadata_of,
+    limits::{FOREIGN_TERM_FACTOR, FREE_TERMS_BYTES, READ_TERMS_BYTES, RUNNING_TERMS_BYTES, TERM_MIN_BYTES},
     object::ObjectKey,
     scheduler::nodes::Nodes,
     world::World,
@@ -37,6 +40,10 @@ pub(super) struct Domains(Vec<(usize, Vec<i64>)>);
 pub(super) struct RunningTerms<'w> {
     terms: Vec<RunningTerm<'w>>,
     numbers: BTreeMap<TermKey<'w>, usize>,
+    /// Counted bytes of the distinct terms, by namespace.
+    kept_bytes: BTreeMap<&'w str, usize>,
+    /// Namespaces and names of the pods whose terms were not read.
+    unread: BTreeSet<(&'w str, &'w str)>,
     /// The last added pod with its terms. The next one is often its replica.
     last: Option<(&'w Pod, Vec<usize>)>,
 }
@@ -95,6 +102,20 @@ impl<'w> Terms<'w> {
             preferred,
         }
     }
+
+    /// Returns all terms with their effects on other pods.
+    fn effects(self) -> impl Iterator<Item = (Effect, &'w PodAffinityTerm)> {
+        let away = self.away.iter().map(|term| (Effect::KeepsOut, term));
+        let near = self
+            .near
+            .iter()
+            .map(|term| (Effect::Attracts(REQUIRED_AFFINITY_WEIGHT), term));
+        let preferred = self
+            .preferred
+            .into_iter()
+            .map(|(weight, term)| (Effect::Attracts(weight), term));
+        away.chain(near).chain(preferred)
+    }
 }
 
 impl Domains {
@@ -138,10 +159,19 @@ impl<'w> RunningTerms<'w> {
         let mut terms = Self {
             terms: Vec::new(),
             numbers: BTreeMap::new(),
+            kept_bytes: BTreeMap::new(),
+            unread: BTreeSet::new(),
             last: None,
         };
+        let mut charges: BTreeMap<&str, usize> = BTreeMap::new();
         for pod in world.pods_with_affinity() {
-            if let Some(place) = nodes.place(&pods::spec(pod).node_name) {
+            let meta = metadata_of(pod);
+            let charge = charges.entry(meta.namespace.as_str()).or_default();
+            if *charge > READ_TERMS_BYTES {
+                terms.unread.insert((meta.namespace.as_str(), meta.name.as_str()));
+            } else if let Some(place) = nodes.place(&pods::spec(pod).node_name) {
+                let bytes: usize = Terms::of(pod).effects().map(|(_, term)| counted_bytes(term)).sum();
+                *charge += bytes.saturating_sub(FREE_TERMS_BYTES);
                 terms.add(pod, place, nodes, 1);
             }
         }
@@ -150,6 +180,10 @@ impl<'w> RunningTerms<'w> {
 
     /// Adds the terms of a pod that runs on a node, or removes them if `amount` is -1.
     pub(super) fn add(&mut self, pod: &'w Pod, place: usize, nodes: &mut Nodes, amount: i64) {
+        let meta = metadata_of(pod);
+        if self.unread.contains(&(meta.namespace.as_str(), meta.name.as_str())) {
+            return;
+        }
         let numbers = match self.last.take() {
             Some((last, numbers)) if is_replica(last, pod) => numbers,
             _ => self.numbers_of(pod, nodes),
@@ -169,22 +203,19 @@ impl<'w> RunningTerms<'w> {
     }
 
     fn numbers_of(&mut self, pod: &'w Pod, nodes: &mut Nodes) -> Vec<usize> {
-        let own = Terms::of(pod);
-        let away = own.away.iter().map(|term| (Effect::KeepsOut, term));
-        let near = own
-            .near
-            .iter()
-            .map(|term| (Effect::Attracts(REQUIRED_AFFINITY_WEIGHT), term));
-        let preferred = own
-            .preferred
-            .iter()
-            .map(|(weight, term)| (Effect::Attracts(*weight), *term));
-        let all = away.chain(near).chain(preferred);
-        all.map(|(effect, term)| self.number_of(pod, effect, term, nodes))
+        let all = Terms::of(pod).effects();
+        all.filter_map(|(effect, term)| self.number_of(pod, effect, term, nodes))
             .collect()
     }
 
-    fn number_of(&mut self, pod: &'w Pod, effect: Effect, term: &'w PodAffinityTerm, nodes: &mut Nodes) -> usize {
+    /// Returns the number of a term, or `None` if its namespace has no room for it.
+    fn number_of(
+        &mut self,
+        pod: &'w Pod,
+        effect: Effect,
+        term: &'w PodAffinityTerm,
+        nodes: &mut Nodes,
+    ) -> Option<usize> {
         let meta = metadata_of(pod);
         let compared = term.match_label_keys.iter().chain(&term.mismatch_label_keys);
         let key = TermKey {
@@ -193,16 +224,26 @@ impl<'w> RunningTerms<'w> {
             values: compared.map(|key| meta.labels.get(key).map(String::as_str)).collect(),
             term: term.encode_to_vec(),
         };
-        *self.numbers.entry(key).or_insert_with(|| {
-            self.terms.push(RunningTerm {
-                pod,
-                term,
-                effect,
-                topology: nodes.topology(&term.topology_key),
-                counts: Vec::new(),
-            });
-            self.terms.len() - 1
-        })
+        if let Some(number) = self.numbers.get(&key) {
+            return Some(*number);
+        }
+        let factor = if is_local(term) { 1 } else { FOREIGN_TERM_FACTOR };
+        let kept = self.kept_bytes.entry(key.namespace).or_default();
+        let total = *kept + factor * counted_bytes(term);
+        if total > RUNNING_TERMS_BYTES {
+            return None;
+        }
+        *kept = total;
+        let number = self.terms.len();
+        self.numbers.insert(key, number);
+        self.terms.push(RunningTerm {
+            pod,
+            term,
+            effect,
+            topology: nodes.topology(&term.topology_key),
+            counts: Vec::new(),
+        });
+        Some(number)
     }
 }
 
@@ -221,12 +262,21 @@ fn add(counts: &mut Vec<i64>, domain: usize, amount: i64) {
     counts[domain] += amount;
 }
 
+fn counted_bytes(term: &PodAffinityTerm) -> usize {
+    term.encoded_len().max(TERM_MIN_BYTES)
+}
+
+/// True if the term covers only the namespace of its pod.
+pub(super) fn is_local(term: &PodAffinityTerm) -> bool {
+    term.namespaces.is_empty() && term.namespace_selector.is_none()
+}
+
 /// True if two pods surely have the same terms.
 fn is_replica(one: &Pod, other: &Pod) -> bool {
     let (meta, other_meta) = (metadata_of(one), metadata_of(other));
     meta.namespace == other_meta.namespace
         && meta.labels == other_meta.labels
-        && pods::spec(one).affinity == pods::spec(other).affinity
+        && pod_affinity(one) == pod_affinity(other)
 }
 
 /// True if `owner`'s term matches `candidate`.
@@ -235,6 +285,10 @@ pub(super) fn is_about(world: &World, owner: &Pod, term: &PodAffinityTerm, candi
     let Some(selector) = &term.label_selector else {
         return false;
     };
+    if is_local(term) && owner.namespace != candidate.namespace {
+        // Long selectors of one namespace cost the others nothing.
+        return false;
+    }
     let value_of = |key: &String| (owner.labels.get(key), candidate.labels.get(key));
     // Keys that the owner lacks have no effect.
     let same = |key: &String| matches!(value_of(key), (own, other) if own.is_none() || own == other);

@@ -6,7 +6,11 @@ use trireme_proto::api::{
 };
 
 use super::*;
-use crate::{object::Object, testing::mk_namespace};
+use crate::{
+    limits::{FOREIGN_TERM_FACTOR, READ_TERMS_BYTES, RUNNING_TERMS_BYTES, TERM_MIN_BYTES},
+    object::Object,
+    testing::mk_namespace,
+};
 
 const NEAR: &str = "node(s) didn't match pod affinity rules";
 const AWAY: &str = "node(s) didn't match pod anti-affinity rules";
@@ -259,4 +263,31 @@ fn preferences_add_up_both_ways() {
         preferring(vec![], vec![]),
         Ok("c"),
     );
+}
+
+#[test]
+fn running_terms_are_limited_for_each_namespace() {
+    let about_p = |app: &str| PodAffinityTerm {
+        namespaces: vec!["default".into()],
+        ..term(app, "host")
+    };
+    let distinct =
+        |count: usize| -> Vec<PodAffinityTerm> { (0..count).map(|number| about_p(&format!("x{number}"))).collect() };
+    let room = RUNNING_TERMS_BYTES / TERM_MIN_BYTES / FOREIGN_TERM_FACTOR;
+    let repeated = vec![about_p("x"); 2 * READ_TERMS_BYTES / TERM_MIN_BYTES];
+    for (terms, namespace, is_kept_out) in [
+        (distinct(room - 1), "full", true),
+        (distinct(room), "full", false),
+        (distinct(room), "other", true),
+        (repeated.clone(), "full", false),
+        (repeated, "other", true),
+    ] {
+        let mut objects = nodes();
+        objects.truncate(1);
+        objects.push(app("full", "first", "first", "a", Some(away(terms))));
+        objects.push(app(namespace, "guard", "guard", "a", Some(away(vec![about_p("p")]))));
+        objects.push(app("default", "p", "p", "", None));
+        let decisions = schedule(&world(objects), &options());
+        assert_eq!(decisions.bindings.is_empty(), is_kept_out, "{namespace}");
+    }
 }

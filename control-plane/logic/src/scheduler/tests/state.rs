@@ -1,10 +1,12 @@
 //! Tests what the scheduler keeps from pass to pass.
 
+use std::{cell::Cell, time::Duration};
+
 use super::*;
 use crate::{
     controllers::names,
     facts::conditions,
-    limits::{REPEATED_REFUSALS_PER_PASS, SHAPES},
+    limits::{REPEATED_REFUSALS_PER_PASS, REST_MAX_MS, SHAPES, SHORTAGES_PER_NODE},
     object::ObjectKey,
     scheduler::queue::Queue,
 };
@@ -142,4 +144,43 @@ fn labels_that_no_node_has_share_one_topology() {
     nodes.refresh(&world);
     let (rack, room) = (nodes.topology("rack"), nodes.topology("room"));
     assert_eq!((nodes.domain(rack, 0), nodes.domain(room, 0)), (Some(0), None));
+}
+
+thread_local! {
+    /// Time of [`clock`], and what each look at it adds.
+    static TIME: Cell<(Duration, Duration)> = const { Cell::new((Duration::ZERO, Duration::ZERO)) };
+}
+
+fn clock() -> Duration {
+    let (now, step) = TIME.get();
+    TIME.set((now + step, step));
+    now
+}
+
+#[test]
+fn a_namespace_with_a_costly_pod_rests_while_others_get_nodes() {
+    let pods = [("a", "costly"), ("a", "next"), ("b", "other")].map(|(namespace, name)| boxed(mk_pod(namespace, name)));
+    let world = world(pods.into_iter().chain([node("n", |_| {})]));
+    let mut scheduler = Scheduler::with_clock(clock);
+    TIME.set((Duration::ZERO, Duration::from_secs(1)));
+    let decisions = scheduler.pass(&world, &options(), 0);
+    assert_eq!((decisions.bindings.len(), decisions.unschedulable.len()), (0, 1));
+    assert!(decisions.unschedulable[0].message.contains("take too long"));
+    TIME.set((Duration::ZERO, Duration::ZERO));
+    let mut bound = |now_ms: u64| -> Vec<String> {
+        let bindings = scheduler.pass(&world, &options(), now_ms).bindings;
+        bindings.into_iter().map(|binding| binding.pod.name).collect()
+    };
+    assert_eq!(bound(1_000), ["other"]);
+    assert_eq!(bound(REST_MAX_MS), ["other"]);
+    assert_eq!(bound(1_000 + REST_MAX_MS), ["costly", "next", "other"]);
+}
+
+#[test]
+fn a_refusal_names_a_limited_number_of_resources() {
+    let names: Vec<String> = (0..100).map(|number| format!("example.com/r{number}")).collect();
+    let wanted: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "1")).collect();
+    let world = world([node("n", |_| {}), pod("p", |pod| requests(pod, &wanted))]);
+    let refused = schedule(&world, &options()).unschedulable;
+    assert_eq!(refused[0].reasons.counts().len(), SHORTAGES_PER_NODE);
 }
