@@ -1,6 +1,6 @@
 //! Applies LimitRanges: sets default requests and limits, and rejects values outside the bounds.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cell::LazyCell, collections::BTreeMap, sync::Arc};
 
 use trireme_proto::{
     api::{
@@ -13,7 +13,11 @@ use trireme_proto::{
 use super::{AdmissionError, AdmissionLookup, AdmissionPlugin, AdmissionRequest, Operation};
 use crate::{
     field_error::FieldErrors,
-    kinds::{persistent_volume_claim::requested_size, pod::resources::pod_totals},
+    kinds::{
+        persistent_volume_claim::requested_size,
+        pod::resources::{PodTotals, pod_totals},
+    },
+    limits::LIMIT_RANGE_CHECKS,
     object::Object,
     validation::quantities::amount,
 };
@@ -99,6 +103,10 @@ pub fn apply_limit_ranges(object: &mut dyn Object, limit_ranges: &[Arc<LimitRang
         return;
     };
     let spec = pod.spec.get_or_insert_default();
+    if is_too_costly(spec, limit_ranges) {
+        // The check of the bounds refuses the pod.
+        return;
+    }
     for item in items(limit_ranges).filter(|item| item.r#type == "Container") {
         for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
             if item.default.is_empty() && item.default_request.is_empty() {
@@ -140,11 +148,26 @@ fn complaints(object: &dyn Object, limit_ranges: &[Arc<LimitRange>]) -> Vec<(Str
     else {
         return complaints;
     };
+    if is_too_costly(spec, limit_ranges) {
+        let message = format!(
+            "the entries of the namespace's LimitRanges, times the pod's containers, are more than {LIMIT_RANGE_CHECKS}"
+        );
+        return vec![("spec".to_owned(), message)];
+    }
+    // Each is computed at most once, and only if a range needs it.
+    let (totals, containers) = (
+        LazyCell::new(|| pod_totals(pod)),
+        LazyCell::new(|| container_amounts(spec)),
+    );
     for item in items(limit_ranges) {
         match item.r#type.as_str() {
-            "Container" => container_complaints(item, spec, &mut complaints),
+            "Container" => {
+                for (path, own) in &*containers {
+                    let found = of_item(item, &own.requests, &own.limits);
+                    complaints.extend(found.into_iter().map(|message| (path.clone(), message)));
+                }
+            }
             "Pod" => {
-                let totals = pod_totals(pod);
                 let found = of_item(item, &totals.requests, &totals.limits);
                 complaints.extend(found.into_iter().map(|message| ("spec".to_owned(), message)));
             }
@@ -154,19 +177,35 @@ fn complaints(object: &dyn Object, limit_ranges: &[Arc<LimitRange>]) -> Vec<(Str
     complaints
 }
 
-fn container_complaints(item: &LimitRangeItem, spec: &PodSpec, complaints: &mut Vec<(String, String)>) {
+/// True if the ranges must not be applied to a pod. Each entry becomes a default or a message for each container.
+fn is_too_costly(spec: &PodSpec, limit_ranges: &[Arc<LimitRange>]) -> bool {
+    let entries_of = |item: &LimitRangeItem| {
+        let bounds = item.min.len() + item.max.len() + item.max_limit_request_ratio.len();
+        1 + bounds + item.default.len() + item.default_request.len()
+    };
+    let entries: usize = items(limit_ranges).map(entries_of).sum();
+    let containers = spec.init_containers.len() + spec.containers.len();
+    entries.saturating_mul(containers) > LIMIT_RANGE_CHECKS
+}
+
+/// Returns the path and the amounts of each container's resources.
+fn container_amounts(spec: &PodSpec) -> Vec<(String, PodTotals)> {
     let lists: [(&str, &[Container]); 2] = [
         ("initContainers", &spec.init_containers),
         ("containers", &spec.containers),
     ];
+    let mut all = Vec::new();
     for (field, containers) in lists {
         for (index, container) in containers.iter().enumerate() {
             let resources = container.resources.clone().unwrap_or_default();
-            let path = format!("spec.{field}[{index}].resources");
-            let found = of_item(item, &amounts(&resources.requests), &amounts(&resources.limits));
-            complaints.extend(found.into_iter().map(|message| (path.clone(), message)));
+            let own = PodTotals {
+                requests: amounts(&resources.requests),
+                limits: amounts(&resources.limits),
+            };
+            all.push((format!("spec.{field}[{index}].resources"), own));
         }
     }
+    all
 }
 
 fn of_item(

@@ -47,8 +47,9 @@ pub(super) fn check(account: &PodAccount, name: &str, spec: &PodSpec) -> Result<
                 .map_err(|what| format!("{kind} {} with {what} {}", container.name, not_listed(name)))?;
         }
     }
+    let listed: BTreeSet<&String> = account.image_pull_secrets.iter().collect();
     for (index, secret) in spec.image_pull_secrets.iter().enumerate() {
-        if !account.image_pull_secrets.contains(&secret.name) {
+        if !listed.contains(&secret.name) {
             return Err(format!(
                 "imagePullSecrets[{index}].name={:?} is not allowed because service account {name} does not reference that \
                  imagePullSecret",

@@ -374,6 +374,35 @@ fn limit_ranges_fill_in() {
 }
 
 #[test]
+fn limit_ranges_do_not_multiply_without_limit() {
+    let defaults: BTreeMap<String, &str> = (0..999).map(|index| (format!("example.com/r{index}"), "1")).collect();
+    let ranges = limit_range(json!([{"type": "Container", "defaultRequest": defaults}]));
+    let most = crate::limits::LIMIT_RANGE_CHECKS / 1_000;
+    for (count, is_admitted) in [(most, true), (most + 1, false)] {
+        let mut pod: Pod = from_json(json!({"spec": {"containers": vec![json!({"name": "main"}); count]}}));
+        super::apply_limit_ranges(&mut pod, &ranges);
+        let mut errors = FieldErrors::default();
+        super::check_limit_ranges(&pod, &ranges, &mut errors);
+        assert_eq!(errors.is_empty(), is_admitted);
+        let spec = pod.spec.expect("a spec");
+        let resources = spec.containers[0].resources.clone().unwrap_or_default();
+        assert_eq!(resources.requests.is_empty(), !is_admitted);
+    }
+}
+
+#[test]
+fn scopes_of_a_quota_are_limited() {
+    let most = crate::limits::QUOTA_SCOPE_TERMS;
+    for (count, is_valid) in [(most - 1, true), (most, false)] {
+        let term = json!({"scopeName": "PriorityClass", "operator": "In", "values": vec!["high"; count]});
+        let quota: ResourceQuota = from_json(json!({"spec": {"scopeSelector": {"matchExpressions": [term]}}}));
+        let mut errors = FieldErrors::default();
+        Kind::validate(&quota, &mut errors);
+        assert_eq!(errors.is_empty(), is_valid);
+    }
+}
+
+#[test]
 fn limit_ranges_bound() {
     for (resources, limits, message) in [
         (

@@ -98,7 +98,7 @@ fn validate_spec(spec: &PodDisruptionBudgetSpec, errors: &mut FieldErrors) {
         });
     }
     if let Some(selector) = &spec.selector {
-        errors.field("selector", |errors| labels::label_selector(selector, errors));
+        errors.field("selector", |errors| labels::pod_selector(selector, errors));
     }
     let policies = ["AlwaysAllow", "IfHealthyBudget"];
     if let Some(policy) = &spec.unhealthy_pod_eviction_policy

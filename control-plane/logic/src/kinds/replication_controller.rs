@@ -63,6 +63,9 @@ impl Kind for ReplicationController {
                 if spec.selector.is_empty() {
                     errors.required("");
                 }
+                if labels::map_text(&spec.selector).len() > crate::limits::POD_SELECTOR_BYTES {
+                    errors.too_long(crate::limits::POD_SELECTOR_BYTES);
+                }
                 labels::labels(&spec.selector, errors);
             });
             let selects = |pod: &std::collections::BTreeMap<String, String>| {

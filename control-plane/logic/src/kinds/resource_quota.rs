@@ -13,6 +13,7 @@ use super::columns::{AGE, age, column};
 use crate::{
     field_error::FieldErrors,
     kind::{Kind, KindInfo, NameRule, metadata_of},
+    limits::QUOTA_SCOPE_TERMS,
     validation::{IMMUTABLE, quantities, resource_names},
 };
 
@@ -79,6 +80,14 @@ impl Kind for ResourceQuota {
                     });
                 }
             });
+            let expressions = spec
+                .scope_selector
+                .iter()
+                .flat_map(|selector| &selector.match_expressions);
+            let terms = spec.scopes.len() + expressions.map(|term| 1 + term.values.len()).sum::<usize>();
+            if terms > QUOTA_SCOPE_TERMS {
+                return errors.field("scopes", |errors| errors.too_many(terms, QUOTA_SCOPE_TERMS));
+            }
             if !spec.scopes.is_empty() {
                 errors.field("scopes", |errors| validate_scopes(&spec, errors));
             }

@@ -114,7 +114,7 @@ pub(super) fn validate_selector(selector: Option<&LabelSelector>, empty: &str, e
     errors.field("selector", |errors| match selector {
         None => errors.required(""),
         Some(selector) => {
-            labels::label_selector(selector, errors);
+            labels::pod_selector(selector, errors);
             if labels::is_empty(selector) {
                 errors.invalid(AsJson(selector), empty);
             }

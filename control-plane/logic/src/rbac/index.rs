@@ -3,7 +3,10 @@
 //! A decision looks at the bindings of the user and of its groups only. Each role has a summary of its rules, so that most
 //! roles that do not apply are skipped without comparing texts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use slab::Slab;
 use trireme_proto::api::{
@@ -83,7 +86,8 @@ struct Bindings {
 
 #[derive(Debug)]
 struct Binding {
-    key: ObjectKey,
+    /// Shared by all subjects, because names can be long.
+    key: Arc<ObjectKey>,
     role: usize,
 }
 
@@ -209,7 +213,7 @@ impl RbacIndex {
     pub fn rules_of<'a>(&'a self, user: &'a UserInfo, namespace: &'a str) -> impl Iterator<Item = &'a PolicyRule> {
         let mut seen = BTreeSet::new();
         self.bindings_of(user)
-            .flat_map(move |bindings| bindings.in_namespace(namespace))
+            .flat_map(move |(_, _, bindings)| bindings.in_namespace(namespace))
             .filter(move |binding| seen.insert(binding.role))
             .flat_map(|binding| self.roles[binding.role].rules.iter().flatten())
     }
@@ -238,16 +242,9 @@ impl RbacIndex {
     }
 
     fn find(&self, user: &UserInfo, namespace: &str, is_allowed: impl Fn(&RoleEntry) -> bool) -> Option<Grant<'_>> {
-        // The grant borrows the names of the index, not those of the question.
-        let own = self.users.get_key_value(&user.username);
-        let groups = user.groups.iter().filter_map(|group| self.groups.get_key_value(group));
-        let subjects = own
-            .map(|entry| (SubjectKind::User, entry))
-            .into_iter()
-            .chain(groups.map(|entry| (SubjectKind::Group, entry)));
         // Many small bindings can refer to one large role.
         let mut seen = BTreeSet::new();
-        for (kind, (name, bindings)) in subjects {
+        for (kind, name, bindings) in self.bindings_of(user) {
             let bindings = bindings.in_namespace(namespace);
             let mut bindings = bindings.filter(|binding| seen.insert(binding.role));
             if let Some(binding) = bindings.find(|binding| is_allowed(&self.roles[binding.role])) {
@@ -257,9 +254,17 @@ impl RbacIndex {
         None
     }
 
-    fn bindings_of<'a>(&'a self, user: &'a UserInfo) -> impl Iterator<Item = &'a Bindings> {
-        let groups = user.groups.iter().filter_map(|group| self.groups.get(group));
-        self.users.get(&user.username).into_iter().chain(groups)
+    /// Returns the bindings of the user and of its groups. Each group counts once: a review can repeat one.
+    fn bindings_of<'a>(&'a self, user: &UserInfo) -> impl Iterator<Item = (SubjectKind, &'a str, &'a Bindings)> {
+        let mut seen = BTreeSet::new();
+        let own = self.users.get_key_value(&user.username);
+        let own = own.map(|(name, bindings)| (SubjectKind::User, name.as_str(), bindings));
+        let groups = user.groups.iter().filter_map(move |group| {
+            let (name, bindings) = self.groups.get_key_value(group)?;
+            seen.insert(name)
+                .then_some((SubjectKind::Group, name.as_str(), bindings))
+        });
+        own.into_iter().chain(groups)
     }
 
     fn grant<'a>(&'a self, subject_kind: SubjectKind, subject: &'a str, binding: &'a Binding) -> Grant<'a> {
@@ -304,15 +309,12 @@ impl RbacIndex {
     fn bind(&mut self, key: &ObjectKey, role: Option<&RoleRef>, subjects: &[Subject]) {
         let Some(role) = role else { return };
         let id = self.role_id(&role_key(role, &key.namespace));
-        // A repeated subject would multiply the cost of each decision about it.
-        let subjects = subjects
-            .iter()
-            .filter_map(|subject| subject_name(subject, &key.namespace));
-        for (kind, name) in subjects.collect::<BTreeSet<_>>() {
+        let shared = Arc::new(key.clone());
+        for (kind, name) in subject_names(subjects, &key.namespace) {
             self.roles[id].uses += 1;
             let bindings = self.bindings_by(kind).entry(name).or_default();
             let binding = Binding {
-                key: key.clone(),
+                key: Arc::clone(&shared),
                 role: id,
             };
             match key.namespace.as_str() {
@@ -328,10 +330,7 @@ impl RbacIndex {
     }
 
     fn unbind(&mut self, key: &ObjectKey, subjects: &[Subject]) {
-        for subject in subjects {
-            let Some((kind, name)) = subject_name(subject, &key.namespace) else {
-                continue;
-            };
+        for (kind, name) in subject_names(subjects, &key.namespace) {
             let by_name = self.bindings_by(kind);
             let Some(bindings) = by_name.get_mut(&name) else {
                 continue;
@@ -372,9 +371,9 @@ impl Bindings {
             namespace => self.namespaced.get_mut(namespace),
         };
         let Some(list) = list else { return Vec::new() };
-        let roles = list.iter().filter(|binding| binding.key == *key);
+        let roles = list.iter().filter(|binding| *binding.key == *key);
         let roles = roles.map(|binding| binding.role).collect();
-        list.retain(|binding| binding.key != *key);
+        list.retain(|binding| *binding.key != *key);
         self.namespaced.retain(|_, bindings| !bindings.is_empty());
         roles
     }
@@ -384,6 +383,12 @@ impl Bindings {
 fn role_key(role: &RoleRef, namespace: &str) -> ObjectKey {
     let namespace = if role.kind == "Role" { namespace } else { "" };
     ObjectKey::new(namespace, role.name.as_str())
+}
+
+/// Returns each subject once. A repeated one would multiply the cost of each decision about it, and of the binding's removal.
+fn subject_names(subjects: &[Subject], namespace: &str) -> BTreeSet<(SubjectKind, String)> {
+    let names = subjects.iter().filter_map(|subject| subject_name(subject, namespace));
+    names.collect()
 }
 
 fn subject_name(subject: &Subject, namespace: &str) -> Option<(SubjectKind, String)> {
@@ -404,8 +409,6 @@ fn subject_name(subject: &Subject, namespace: &str) -> Option<(SubjectKind, Stri
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::{object::Object, testing::mk_meta, world::Mutation};
 
@@ -573,6 +576,19 @@ mod tests {
         assert!(cluster.index.find(&ann, "shop", refuse).is_none());
         assert_eq!(examined.get(), 2);
         assert!(cluster.may("ann", &["staff"], "create", "pods", "shop"));
+    }
+
+    #[test]
+    fn a_repeated_group_counts_once() {
+        let mut cluster = Cluster::default();
+        cluster.bind("shop", "a", ("Role", "reader"), ("Group", "staff"));
+        cluster.bind("shop", "b", ("Role", "reader"), ("Group", "guests"));
+        let ann = UserInfo {
+            groups: ["staff", "guests", "staff", "others"].map(String::from).to_vec(),
+            ..UserInfo::default()
+        };
+        let names: Vec<&str> = cluster.index.bindings_of(&ann).map(|(_, name, _)| name).collect();
+        assert_eq!(names, ["staff", "guests"]);
     }
 
     #[test]

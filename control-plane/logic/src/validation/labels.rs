@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use prost::Message;
 use trireme_proto::{api::meta::v1::LabelSelector, selector};
 
 use super::{names, report};
-use crate::field_error::FieldErrors;
+use crate::{field_error::FieldErrors, limits::POD_SELECTOR_BYTES};
 
 /// Validates keys and values of labels. The path is that of the map.
 pub(crate) fn labels(labels: &BTreeMap<String, String>, errors: &mut FieldErrors) {
@@ -25,6 +26,14 @@ pub(crate) fn label_selector(selector: &LabelSelector, errors: &mut FieldErrors)
             });
         }
     });
+}
+
+/// Validates a selector that controllers compare with the pods of a namespace. The path is that of the selector.
+pub(crate) fn pod_selector(selector: &LabelSelector, errors: &mut FieldErrors) {
+    if selector.encoded_len() > POD_SELECTOR_BYTES {
+        return errors.too_long(POD_SELECTOR_BYTES);
+    }
+    label_selector(selector, errors);
 }
 
 /// True for a selector that names nothing, and so selects everything.

@@ -138,6 +138,9 @@ fn validate_spec(spec: &HorizontalPodAutoscalerSpec, errors: &mut FieldErrors) {
     let target = spec.scale_target_ref.clone().unwrap_or_default();
     errors.field("scaleTargetRef", |errors| object_reference(&target, errors));
     errors.field("metrics", |errors| {
+        if spec.metrics.len() > limits::AUTOSCALER_METRICS {
+            return errors.too_many(spec.metrics.len(), limits::AUTOSCALER_METRICS);
+        }
         for (index, metric) in spec.metrics.iter().enumerate() {
             errors.index(index, |errors| metrics::validate(metric, errors));
         }

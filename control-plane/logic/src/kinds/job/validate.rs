@@ -144,7 +144,7 @@ pub(super) fn selector(spec: &JobSpec, errors: &mut FieldErrors) {
     let Some(selector) = &spec.selector else {
         return errors.field("selector", |errors| errors.required(""));
     };
-    errors.field("selector", |errors| labels::label_selector(selector, errors));
+    errors.field("selector", |errors| labels::pod_selector(selector, errors));
     let template = spec.template.as_ref().and_then(|template| template.metadata.as_ref());
     let pod_labels = template.map(|metadata| metadata.labels.clone()).unwrap_or_default();
     if !labels::matches(selector, &pod_labels) {

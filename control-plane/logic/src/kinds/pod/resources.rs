@@ -37,10 +37,16 @@ pub fn pod_totals(pod: &Pod) -> PodTotals {
 /// it has.
 pub fn charged_totals(pod: &Pod) -> PodTotals {
     let is_infeasible = pods::is_resize_infeasible(pod);
+    let status = pods::status(pod);
+    let statuses = status.container_statuses.iter().chain(&status.init_container_statuses);
+    let reported: BTreeMap<&str, &ResourceRequirements> = statuses
+        .filter_map(|status| Some((status.name.as_str(), status.resources.as_ref()?)))
+        .collect();
     totals(pod, |container, list| {
         let mut charged = amounts_of(container, list);
-        let has = pods::container_status(pod, &container.name).and_then(|status| status.resources.as_ref());
-        let Some(has) = has else { return charged };
+        let Some(has) = reported.get(container.name.as_str()).copied() else {
+            return charged;
+        };
         if is_infeasible {
             charged.clear();
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trireme_proto::api::core::v1::{Container, Pod, PodSpec, Toleration};
+use trireme_proto::api::core::v1::{Affinity, Container, NodeSelectorTerm, Pod, PodSpec, Toleration};
 
 use crate::{
     facts::pods::is_finished,
@@ -79,8 +79,31 @@ fn as_if_unchanged(new: &PodSpec, old: &PodSpec) -> PodSpec {
     if !old.scheduling_gates.is_empty() {
         // While a pod has scheduling gates, its node selection may become narrower.
         spec.node_selector.clone_from(&old.node_selector);
+        let between_pods = |spec: &PodSpec| Affinity {
+            node_affinity: None,
+            ..spec.affinity.clone().unwrap_or_default()
+        };
+        if between_pods(new) == between_pods(old) && narrows(required_terms(new), required_terms(old)) {
+            spec.affinity.clone_from(&old.affinity);
+        }
     }
     spec
+}
+
+fn required_terms(spec: &PodSpec) -> &[NodeSelectorTerm] {
+    let nodes = spec.affinity.as_ref().and_then(|all| all.node_affinity.as_ref());
+    match nodes.and_then(|nodes| nodes.required_during_scheduling_ignored_during_execution.as_ref()) {
+        Some(required) => &required.node_selector_terms,
+        None => &[],
+    }
+}
+
+/// True if there were no terms, or if each term only got further requirements. A node must match one of the terms.
+fn narrows(new: &[NodeSelectorTerm], old: &[NodeSelectorTerm]) -> bool {
+    let only_grew = new.iter().zip(old).all(|(new, old)| {
+        new.match_expressions.starts_with(&old.match_expressions) && new.match_fields.starts_with(&old.match_fields)
+    });
+    old.is_empty() || (new.len() == old.len() && only_grew)
 }
 
 fn same_images(containers: &mut [Container], old: &[Container]) {

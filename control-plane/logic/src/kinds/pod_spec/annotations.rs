@@ -78,7 +78,10 @@ pub(crate) fn copy_app_armor(annotations: &BTreeMap<String, String>, spec: &mut 
     if annotations.is_empty() || spec.os.as_ref().is_some_and(|os| os.name == "windows") {
         return;
     }
-    for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
+    // Validation comes later. Thousands of containers with one name must not each get a copy of a long annotation.
+    let mut seen = BTreeSet::new();
+    let containers = spec.init_containers.iter_mut().chain(&mut spec.containers);
+    for container in containers.filter(|container| seen.insert(container.name.clone())) {
         let named = annotations.get(&format!("{APP_ARMOR_OF_CONTAINER}{}", container.name));
         if let Some(profile) = named.map(String::as_str).and_then(app_armor_profile) {
             let context = container.security_context.get_or_insert_default();
@@ -124,8 +127,26 @@ fn containers(spec: &PodSpec) -> BTreeSet<&str> {
 
 #[cfg(test)]
 mod tests {
+    use trireme_proto::api::core::v1::Container;
+
     use super::*;
     use crate::testing::labels;
+
+    #[test]
+    fn a_profile_is_copied_once_for_each_name() {
+        let container = Container {
+            name: "main".into(),
+            ..Container::default()
+        };
+        let mut spec = PodSpec {
+            containers: vec![container; 2],
+            ..PodSpec::default()
+        };
+        let key = format!("{APP_ARMOR_OF_CONTAINER}main");
+        copy_app_armor(&labels(&[(key.as_str(), "localhost/own")]), &mut spec);
+        assert!(spec.containers[0].security_context.is_some());
+        assert!(spec.containers[1].security_context.is_none());
+    }
 
     #[test]
     fn annotations_for_nodes_stay_as_they_were() {

@@ -17,8 +17,10 @@ use super::{
     validate_volume,
 };
 use crate::{
+    facts::configuration::references_of,
     field_error::FieldErrors,
     kind::metadata_of,
+    limits,
     validation::{labels, metadata},
 };
 
@@ -31,6 +33,12 @@ pub(crate) fn validate_pod(pod: &Pod, errors: &mut FieldErrors) {
     });
     errors.field("spec", |errors| {
         validate(&spec, meta, Owner::Pod, errors);
+        let (count, most) = (references_of(pod).len(), limits::POD_CONFIGURATIONS);
+        if count > most {
+            errors.forbidden(format_args!(
+                "{count} ConfigMaps and Secrets: must name at most {most} together"
+            ));
+        }
         let place = Place::new(&spec, Owner::Pod);
         errors.field("ephemeralContainers", |errors| {
             for (index, container) in spec.ephemeral_containers.iter().enumerate() {
@@ -106,6 +114,13 @@ fn containers(spec: &PodSpec, place: &Place<'_>, errors: &mut FieldErrors) {
     errors.field("containers", |errors| {
         if spec.containers.is_empty() {
             errors.required("");
+        }
+        let count = spec.containers.len() + spec.init_containers.len() + spec.ephemeral_containers.len();
+        let most = limits::POD_CONTAINERS;
+        if count > most {
+            errors.forbidden(format_args!(
+                "{count} containers of all types: must have at most {most} together"
+            ));
         }
         list(&spec.containers, |_| Role::Main, errors);
     });

@@ -59,6 +59,41 @@ fn owners_and_claim_templates_have_limits() {
 }
 
 #[test]
+fn containers_and_named_objects_have_limits() {
+    let beside_main = |count: usize| {
+        let all = (0..count).map(|index| json!({"name": format!("c{index}"), "image": "web:1"}));
+        complaints(&with(json!({"initContainers": all.collect::<Vec<_>>()})))
+    };
+    assert_eq!(beside_main(limits::POD_CONTAINERS - 1), "");
+    assert!(beside_main(limits::POD_CONTAINERS).contains("257 containers of all types"));
+
+    let naming = |count: usize| {
+        let all = (0..count).map(|index| json!({"secretRef": {"name": format!("s{index}")}}));
+        complaints(&container(json!({"envFrom": all.collect::<Vec<_>>()})))
+    };
+    assert_eq!(naming(limits::POD_CONFIGURATIONS), "");
+    assert!(naming(limits::POD_CONFIGURATIONS + 1).contains("1001 ConfigMaps and Secrets"));
+}
+
+#[test]
+fn selectors_of_pods_and_metrics_have_limits() {
+    let value = "v".repeat(60);
+    let labels: serde_json::Map<String, Value> = (0..200).map(|index| (format!("k{index}"), json!(value))).collect();
+    let spec = json!({"spec": {"selector": {"matchLabels": labels}}});
+    let found = complaints(&example("StatefulSet", spec));
+    assert!(found.contains("may not be more than 8192 bytes"), "{found}");
+
+    let metrics = vec![json!({"type": "Resource"}); limits::AUTOSCALER_METRICS + 1];
+    let found = complaints(&json!({
+        "apiVersion": "autoscaling/v2",
+        "kind": "HorizontalPodAutoscaler",
+        "metadata": {"namespace": "default", "name": "web"},
+        "spec": {"metrics": metrics},
+    }));
+    assert!(found.contains("spec.metrics: Too many: 101"), "{found}");
+}
+
+#[test]
 fn metadata() {
     check(
         &example("ConfigMap", json!({"metadata": {"name": "Web_1"}})),

@@ -168,6 +168,31 @@ fn pods() {
 }
 
 #[test]
+fn node_affinity_narrows_while_a_pod_has_gates() {
+    let pod = |gates: &Value, keys: &[&str]| {
+        let all: Vec<Value> = keys
+            .iter()
+            .map(|key| json!({"key": key, "operator": "Exists"}))
+            .collect();
+        let required = json!({"nodeSelectorTerms": [{"matchExpressions": all}]});
+        let nodes = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}});
+        let affinity = if keys.is_empty() { Value::Null } else { nodes };
+        object(&super::pod(json!({"schedulingGates": gates, "affinity": affinity})))
+    };
+    let is_valid = |gates: &Value, old: &[&str], new: &[&str]| {
+        let mut errors = FieldErrors::default();
+        pod(gates, new).validate_update(&*pod(gates, old), &mut errors);
+        errors.is_empty()
+    };
+    let gates = json!([{"name": "a"}]);
+    assert!(is_valid(&gates, &[], &["a"]));
+    assert!(is_valid(&gates, &["a"], &["a", "b"]));
+    assert!(!is_valid(&gates, &["a"], &["b"]));
+    assert!(!is_valid(&gates, &["a"], &[]));
+    assert!(!is_valid(&json!([]), &[], &["a"]));
+}
+
+#[test]
 fn tolerations_only_grow() {
     let update = |old: Value, new: Value| {
         let (old, new) = (

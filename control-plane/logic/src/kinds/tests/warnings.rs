@@ -125,6 +125,15 @@ fn files_in_the_way_of_others_are_warned_of() {
             "volume \"files\" (Projected): overlapping paths: \"token/a\" (ServiceAccountToken) with \"token\" (Secret \"key\")"
         ]
     );
+    let long = "n".repeat(10_000);
+    for volume in [
+        json!({"name": "files", "configMap": {"name": long, "items": items}}),
+        json!({"name": "files", "secret": {"secretName": long, "items": items}}),
+        json!({"name": "files", "projected": {"sources": [{"secret": {"name": long, "items": items}}]}}),
+    ] {
+        let warnings = found(volume);
+        assert!(matches!(&warnings[..], [one] if one.len() < 1_000), "{warnings:?}");
+    }
 }
 
 #[test]

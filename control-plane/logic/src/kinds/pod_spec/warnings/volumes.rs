@@ -8,7 +8,7 @@ use super::{
     super::{drivers, projected::paths_of},
     parts,
 };
-use crate::kinds::persistent_volume::source::given;
+use crate::{kinds::persistent_volume::source::given, limits};
 
 /// Deprecated storage systems by field name, with the version of the deprecation.
 const OLD_SYSTEMS: &[(&str, &str)] = &[
@@ -52,10 +52,11 @@ pub(super) fn warn(path: &str, volume: &Volume, found: &mut Vec<String>) {
         claim(&format!("{path}.ephemeral.volumeClaimTemplate.spec"), spec, found);
     }
     let projections = source.projected.iter().flat_map(|projected| &projected.sources);
+    let name = shown(&volume.name);
     for _ in projections.filter(|projection| **projection == VolumeProjection::default()) {
-        found.push(format!("volume {:?} (Projected) has no sources provided", volume.name));
+        found.push(format!("volume {name:?} (Projected) has no sources provided"));
     }
-    overlaps(&volume.name, source, found);
+    overlaps(name, source, found);
 }
 
 /// Warns about files with equal paths, and about files that another path uses as a directory.
@@ -91,7 +92,7 @@ fn files_of(source: &VolumeSource) -> (String, Vec<(String, String)>) {
         )
     } else if let Some(secret) = &source.secret {
         let paths = secret.items.iter().map(|item| file(&item.path, ""));
-        (format!("Secret {:?}", secret.secret_name), paths.collect())
+        (format!("Secret {:?}", shown(&secret.secret_name)), paths.collect())
     } else if let Some(downward) = &source.downward_api {
         let paths = downward.items.iter().map(|item| file(&item.path, ""));
         ("DownwardAPI".to_owned(), paths.collect())
@@ -113,7 +114,7 @@ fn origin(projection: &VolumeProjection) -> String {
         named("Secret", secret.local_object_reference.as_ref())
     } else if let Some(bundle) = &projection.cluster_trust_bundle {
         let name = bundle.name.as_ref().or(bundle.signer_name.as_ref());
-        format!("ClusterTrustBundle {:?}", name.map_or("", String::as_str))
+        format!("ClusterTrustBundle {:?}", shown(name.map_or("", String::as_str)))
     } else if projection.downward_api.is_some() {
         "DownwardAPI".to_owned()
     } else if projection.pod_certificate.is_some() {
@@ -124,7 +125,12 @@ fn origin(projection: &VolumeProjection) -> String {
 }
 
 fn named(kind: &str, reference: Option<&LocalObjectReference>) -> String {
-    format!("{kind} {:?}", reference.map_or("", |reference| &reference.name))
+    format!("{kind} {:?}", reference.map_or("", |reference| shown(&reference.name)))
+}
+
+/// Cuts off a name that is too long for an object. Validation accepts it, and the text of each file repeats it.
+fn shown(name: &str) -> &str {
+    &name[..name.floor_char_boundary(limits::DNS_SUBDOMAIN_BYTES)]
 }
 
 fn described((path, from): &(String, String)) -> String {
