@@ -24,6 +24,7 @@ pub use self::{
 use crate::{
     account_tokens::stored::StoredTokenClaims,
     kind::{Kind, KindInfo, api_version, metadata_of},
+    limits::WRITTEN_PER_RECONCILE_BYTES,
     object::{Object, ObjectKey},
     world::{Change, ScalingHistory, World},
 };
@@ -167,6 +168,29 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// Drops the writes after the first [`WRITTEN_PER_RECONCILE_BYTES`]; the next reconcile decides them again. Otherwise many
+    /// owners of the same large objects would each hold copies of all of them.
+    pub fn limit_size(&mut self) {
+        // Refused writes could fill the limit each time.
+        if self.outlasts_refusals || self.writes.len() < 2 {
+            return;
+        }
+        let mut size_bytes = 0;
+        self.writes.retain(|write| {
+            if size_bytes >= WRITTEN_PER_RECONCILE_BYTES {
+                return false;
+            }
+            if let Write::Create(object)
+            | Write::Update(object)
+            | Write::UpdateStatus(object)
+            | Write::UpdateOwnership(object) = write
+            {
+                size_bytes += object.to_protobuf().len();
+            }
+            true
+        });
+    }
+
     /// Keeps only the writes of statuses. They are true even if other writes were refused.
     #[must_use]
     pub fn statuses(mut self) -> Self {
@@ -313,4 +337,22 @@ pub enum EventType {
     Normal,
     /// Needs attention.
     Warning,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::mk_pod;
+
+    #[test]
+    fn large_writes_are_left_to_the_next_reconcile() {
+        let mut pod = mk_pod("default", "large");
+        pod.spec.get_or_insert_default().hostname = "x".repeat(WRITTEN_PER_RECONCILE_BYTES / 4);
+        let mut outcome = Outcome {
+            writes: (0..6).map(|_| Write::Update(Box::new(pod.clone()))).collect(),
+            ..Outcome::default()
+        };
+        outcome.limit_size();
+        assert_eq!(outcome.writes.len(), 4);
+    }
 }

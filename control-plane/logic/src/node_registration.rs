@@ -172,8 +172,8 @@ pub fn host_udp_ports(node: &Node) -> BTreeSet<u16> {
 fn listed_ports(node: &Node, key: &str) -> BTreeSet<u16> {
     let listed = annotation(node, key).unwrap_or_default().split(',');
     listed
-        .filter_map(|port| port.parse().ok())
         .take(HOST_PORTS_PER_NODE)
+        .filter_map(|port| port.parse().ok())
         .collect()
 }
 

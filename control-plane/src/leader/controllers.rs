@@ -7,7 +7,10 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use tokio::{task::JoinSet, time::Instant};
+use tokio::{
+    task::{JoinError, JoinSet},
+    time::Instant,
+};
 use trireme_logic::{
     account_tokens::{TokenClaims, stored::TOKEN},
     controller::{Context, Controller, Outcome, Refusal, TokenOrder, Write},
@@ -25,7 +28,9 @@ use super::{
     writes::{carry_out, carry_out_all},
 };
 use crate::{
-    limits::{NODE_HEALTH_PERIOD, RECONCILES_CONCURRENT, RECONCILES_PER_TURN, REVIEWED_RECONCILES_MAX},
+    limits::{
+        NODE_HEALTH_PERIOD, RECONCILE_TIME_SLICE, RECONCILES_CONCURRENT, RECONCILES_PER_TURN, REVIEWED_RECONCILES_MAX,
+    },
     trace::TimedSpan,
 };
 
@@ -45,6 +50,7 @@ pub(super) async fn run(context: Arc<LoopContext>) {
         observer,
         running: JoinSet::new(),
         reviewed: 0,
+        spent: Duration::ZERO,
     }
     .run()
     .await;
@@ -59,6 +65,8 @@ struct Driver {
     /// Running reconciles that wait for webhooks. They take no place of others: a webhook that does not answer would stop all
     /// controllers.
     reviewed: usize,
+    /// Computing time of the reconciles in the present time slice.
+    spent: Duration,
 }
 
 /// A reconcile whose writes have ended.
@@ -86,20 +94,19 @@ impl Driver {
                 // Reconciles without writes never wait, and connections are served by the same threads.
                 tokio::task::yield_now().await;
             }
+            // Otherwise each turn could end with a finished reconcile, and changes would wait.
+            let mut has_finished = false;
+            while let Some(finished) = self.running.try_join_next() {
+                self.finish(finished);
+                has_finished = true;
+            }
             let next_timer = self
                 .queue
                 .next_timer()
                 .unwrap_or_else(|| Instant::now() + Duration::from_secs(3_600));
             tokio::select! {
                 biased;
-                Some(finished) = self.running.join_next() => match finished {
-                    Ok(Finished { item, completion, was_reviewed, began }) => {
-                        self.observer.note_done(&item, completion, began.elapsed());
-                        self.reviewed -= usize::from(was_reviewed);
-                        self.queue.complete(item, completion, self.context.world.revision(), Instant::now());
-                    }
-                    Err(error) => std::panic::resume_unwind(error.into_panic()),
-                },
+                Some(finished) = self.running.join_next() => self.finish(finished),
                 change = changes.recv() => {
                     let Some(change) = change else { return };
                     self.touch(&change);
@@ -121,9 +128,22 @@ impl Driver {
                     self.touch_everything();
                 }
                 () = tokio::time::sleep_until(next_timer) => {}
-                () = std::future::ready(()), if has_more => {}
+                () = std::future::ready(()), if has_more || has_finished => {}
             }
         }
+    }
+
+    fn finish(&mut self, finished: Result<Finished, JoinError>) {
+        let Finished {
+            item,
+            completion,
+            was_reviewed,
+            began,
+        } = finished.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+        self.observer.note_done(&item, completion, began.elapsed());
+        self.reviewed -= usize::from(was_reviewed);
+        let revision = self.context.world.revision();
+        self.queue.complete(item, completion, revision, Instant::now());
     }
 
     fn touch_everything(&mut self) {
@@ -172,6 +192,10 @@ impl Driver {
     /// Reconciles due keys. Returns true if it has stopped only to let other tasks run.
     fn start_due(&mut self) -> bool {
         for _ in 0..RECONCILES_PER_TURN {
+            if self.spent >= RECONCILE_TIME_SLICE {
+                self.spent = Duration::ZERO;
+                return true;
+            }
             let began = Instant::now();
             self.observer.note_due(&self.queue, began);
             let has_room = self.queue.in_flight() - self.reviewed < RECONCILES_CONCURRENT;
@@ -182,9 +206,14 @@ impl Driver {
             // Use one time for both, because the clock may be set in between.
             let now = self.context.now();
             let span = TimedSpan::reconcile(self.controllers[item.controller].name(), &item.key);
-            let Some(mut outcome) = span.span().in_scope(|| self.reconcile(&item, now)) else {
-                continue;
-            };
+            let outcome = span.span().in_scope(|| self.reconcile(&item, now));
+            self.spent += began.elapsed();
+            // A slice most likely ends in the namespace that takes the most time.
+            if self.spent >= RECONCILE_TIME_SLICE {
+                self.queue.postpone(&item.key.namespace);
+            }
+            let Some(mut outcome) = outcome else { continue };
+            outcome.limit_size();
             if let Some(order) = outcome.certificate_order.take() {
                 let (authority, environment) = (self.context.authorities.issuer(), &self.context.environment);
                 let authorizer = self.context.world.authorizer();

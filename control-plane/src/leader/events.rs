@@ -15,7 +15,7 @@ use crate::{
     admission::Decoded,
     auth::Permit,
     environment::Environment,
-    limits::{LOOP_EVENTS_CONCURRENT, LOOP_EVENTS_QUEUED_MIN, RECENT_EVENTS_MAX},
+    limits::{LOOP_EVENT_MESSAGE_MAX_BYTES, LOOP_EVENTS_CONCURRENT, LOOP_EVENTS_QUEUED_MIN, RECENT_EVENTS_MAX},
     registry::{Registry, new_event},
     status::ApiError,
 };
@@ -57,7 +57,10 @@ impl EventRecorder {
 
     /// Queues events. Events that do not fit are dropped.
     pub(super) fn record(&self, component: &'static str, events: Vec<EventRecord>, at: Time) {
-        for event in events {
+        for mut event in events {
+            let end = event.message.floor_char_boundary(LOOP_EVENT_MESSAGE_MAX_BYTES);
+            event.message.truncate(end);
+            event.message.shrink_to_fit();
             if self.queue.try_send(Queued { component, event, at }).is_err() {
                 tracing::debug!("event queue full; dropped an event");
             }
@@ -172,5 +175,24 @@ mod tests {
         assert_eq!(granted(), 200);
         tokio::time::advance(Duration::from_millis(500)).await;
         assert_eq!(granted(), 100);
+    }
+
+    #[test]
+    fn a_long_message_is_cut_off() {
+        use trireme_logic::{controller::EventType, object::ObjectKey};
+
+        let (queue, mut queued) = mpsc::channel(1);
+        let event = EventRecord {
+            api_version: "v1".to_owned(),
+            kind: "Pod".to_owned(),
+            key: ObjectKey::new("default", "web"),
+            uid: String::new(),
+            event_type: EventType::Warning,
+            reason: "Failed".to_owned(),
+            message: "x".repeat(LOOP_EVENT_MESSAGE_MAX_BYTES + 1),
+        };
+        EventRecorder { queue }.record("test", vec![event], Time::default());
+        let message = queued.try_recv().unwrap().event.message;
+        assert_eq!(message.len(), LOOP_EVENT_MESSAGE_MAX_BYTES);
     }
 }

@@ -54,7 +54,7 @@ struct Parked {
 /// Queue of the keys of all controllers.
 #[derive(Debug, Default)]
 pub(super) struct WorkQueue {
-    /// Due keys, in the order in which they became due. A key that changes all the time therefore delays no other.
+    /// Due keys, in the order in which they became due or were postponed. A key that changes all the time delays no other.
     due: VecDeque<WorkItem>,
     /// The keys in `due`.
     is_due: BTreeSet<WorkItem>,
@@ -91,6 +91,13 @@ impl WorkQueue {
         if self.is_due.insert(item.clone()) {
             self.due.push_back(item);
         }
+    }
+
+    /// Moves the due keys of a namespace behind all others.
+    pub(super) fn postpone(&mut self, namespace: &str) {
+        let (own, others): (Vec<WorkItem>, Vec<WorkItem>) =
+            self.due.drain(..).partition(|item| item.key.namespace == namespace);
+        self.due.extend(others.into_iter().chain(own));
     }
 
     /// Returns the due keys in their order, without the first `count`.
@@ -194,6 +201,21 @@ mod tests {
             controller: 0,
             key: ObjectKey::new("default", name),
         }
+    }
+
+    #[test]
+    fn the_keys_of_a_postponed_namespace_come_last_in_their_order() {
+        let other = WorkItem {
+            controller: 0,
+            key: ObjectKey::new("other", "c"),
+        };
+        let mut queue = WorkQueue::default();
+        for due in [item("b"), item("a"), other.clone()] {
+            queue.touch(due);
+        }
+        queue.postpone("default");
+        let taken: Vec<WorkItem> = std::iter::from_fn(|| queue.take()).collect();
+        assert_eq!(taken, [other, item("b"), item("a")]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,7 +12,7 @@ use std::{
 use prost::Message as _;
 use tokio::time::{Instant, MissedTickBehavior};
 use trireme_logic::world::ReportedUsage;
-use trireme_proto::v1::{ForwardUsageRequest, NodeUsageReport, ReadUsageRequest, UsageReport};
+use trireme_proto::v1::{ForwardUsageRequest, NodeUsageReport, PodUsage, ReadUsageRequest, UsageReport};
 
 use crate::{
     limits::{
@@ -64,11 +64,15 @@ impl State {
         }
     }
 
-    fn report_of(&self, node: &str, now: Instant) -> Option<NodeUsageReport> {
+    fn report_of(&self, node: &str, now: Instant, is_wanted: impl Fn(&PodUsage) -> bool) -> Option<NodeUsageReport> {
         let age = now.saturating_duration_since(*self.received_at.get(node)?);
+        let report = self.latest.node(node)?;
         Some(NodeUsageReport {
             node: node.to_owned(),
-            usage: Some(UsageReport::clone(self.latest.node(node)?)),
+            usage: Some(UsageReport {
+                node: report.node,
+                pods: report.pods.iter().filter(|pod| is_wanted(pod)).cloned().collect(),
+            }),
             age_ms: u32::try_from(age.as_millis()).unwrap_or(u32::MAX),
         })
     }
@@ -123,18 +127,13 @@ impl UsageReports {
         } else {
             vec![&request.node]
         };
-        let mut reports: Vec<NodeUsageReport> = nodes
+        let is_wanted = |pod: &PodUsage| {
+            !request.without_pods && (request.namespace.is_empty() || request.namespace == pod.namespace)
+        };
+        let reports = nodes
             .into_iter()
-            .filter_map(|node| state.report_of(node, now))
-            .collect();
-        drop(state);
-        for usage in reports.iter_mut().filter_map(|report| report.usage.as_mut()) {
-            let is_wanted = |namespace: &str| {
-                !request.without_pods && (request.namespace.is_empty() || request.namespace == namespace)
-            };
-            usage.pods.retain(|pod| is_wanted(&pod.namespace));
-        }
-        reports
+            .filter_map(|node| state.report_of(node, now, is_wanted));
+        reports.collect()
     }
 
     /// Takes some reports to forward. A new leader gets all local ones.
@@ -149,7 +148,10 @@ impl UsageReports {
         for node in &nodes {
             state.to_forward.remove(node);
         }
-        nodes.iter().filter_map(|node| state.report_of(node, now)).collect()
+        nodes
+            .iter()
+            .filter_map(|node| state.report_of(node, now, |_| true))
+            .collect()
     }
 
     /// Returns a batch that could not be forwarded.
@@ -187,7 +189,7 @@ pub(crate) async fn forward(reports: Arc<UsageReports>, peers: Arc<ServerPeers>)
 
 #[cfg(test)]
 mod tests {
-    use trireme_proto::v1::{PodUsage, ResourceUsage};
+    use trireme_proto::v1::ResourceUsage;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 //! The name of a Job follows from its time, so a second create of the same run does nothing. Only the newest missed time
 //! runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{
     Timestamp,
@@ -99,8 +99,9 @@ impl Pass<'_> {
     /// Updates the running Jobs and the last success in the status.
     fn follow_jobs(&mut self) {
         let known = std::mem::take(&mut self.status.active);
+        let by_uid: BTreeMap<&str, &Job> = self.jobs.iter().map(|&job| (owners::uid_of(job), job)).collect();
         for reference in &known {
-            match self.jobs.iter().find(|job| owners::uid_of(**job) == reference.uid) {
+            match by_uid.get(reference.uid.as_str()) {
                 Some(job) => {
                     if let Some(end) = jobs::end_of(job) {
                         let message = format!("Saw completed job: {}, condition: {}", reference.name, end.r#type);
@@ -113,9 +114,10 @@ impl Pass<'_> {
                 }
             }
         }
+        let known: BTreeMap<&str, &ObjectReference> = known.iter().map(|one| (one.uid.as_str(), one)).collect();
         let running = self.jobs.iter().filter(|job| is_running(job));
         let references = running.map(|job| {
-            let before = known.iter().find(|reference| reference.uid == owners::uid_of(*job));
+            let before = known.get(owners::uid_of(*job)).copied();
             before.cloned().unwrap_or_else(|| reference_to(job))
         });
         self.status.active = references.collect();

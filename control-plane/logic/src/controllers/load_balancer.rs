@@ -8,7 +8,7 @@
 //! A node on which a program of its own listens on a port of the service, such as 22, takes no part. Events tell of it, also
 //! for node ports. A port of the nodes belongs to one service; a younger load balancer that wants it gets no address.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trireme_proto::api::{
     core::v1::{ConfigMap, LoadBalancerIngress, LoadBalancerStatus, Node, Service, ServicePort},
@@ -19,6 +19,7 @@ use crate::{
     controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
     facts::{endpoint_slices::SERVICE_NAME, owners},
     kind::metadata_of,
+    limits::EVENTS_PER_RECONCILE,
     network::{
         claims::{Claim, claims_of},
         load_balancing::{
@@ -220,13 +221,11 @@ fn with_protocol(number: i32, port: &ServicePort) -> Option<Port<'_>> {
     Some((u16::try_from(number).ok().filter(|number| *number != 0)?, protocol))
 }
 
-/// True if a program of the node listens on a port.
-fn is_of_node(node: &Node, (number, protocol): Port<'_>) -> bool {
-    match protocol {
-        "TCP" => host_ports(node).contains(&number),
-        "UDP" => host_udp_ports(node).contains(&number),
-        _ => false,
-    }
+/// Returns the ports of the node's own programs.
+fn ports_of_node<'a>(node: &Node) -> BTreeSet<Port<'a>> {
+    let tcp = host_ports(node).into_iter().map(|number| (number, "TCP"));
+    let udp = host_udp_ports(node).into_iter().map(|number| (number, "UDP"));
+    tcp.chain(udp).collect()
 }
 
 /// Events about ports on which programs of the nodes listen. A service with addresses of its own shares only node ports.
@@ -238,17 +237,20 @@ fn conflicts(world: &World, service: &Service, has_own_addresses: bool) -> Vec<E
         balanced_ports(service)
     };
     for (what, ports) in [("port", balanced), ("node port", node_ports(service))] {
-        for port in ports {
-            let nodes = world.list::<Node>("").filter(|node| is_of_node(node, port));
-            let names: Vec<&str> = nodes.map(|node| metadata_of(node).name.as_str()).collect();
-            if names.is_empty() {
-                continue;
+        if ports.is_empty() {
+            continue;
+        }
+        let mut holders: BTreeMap<Port<'_>, Vec<&str>> = BTreeMap::new();
+        for node in world.list::<Node>("") {
+            for port in ports_of_node(node).intersection(&ports) {
+                holders.entry(*port).or_default().push(metadata_of(node).name.as_str());
             }
+        }
+        for ((port, _), names) in holders.into_iter().take(EVENTS_PER_RECONCILE) {
             let more = match names.len().saturating_sub(NODES_NAMED) {
                 0 => String::new(),
                 more => format!(" and {more} more"),
             };
-            let (port, _) = port;
             let named = names[..names.len().min(NODES_NAMED)].join(", ");
             let message = format!(
                 "{what} {port} belongs to a program of the node on {named}{more}, so the service does not get it there; \
@@ -266,8 +268,7 @@ fn node_addresses(world: &World, service: &Service) -> BTreeSet<String> {
     let ports = balanced_ports(service);
     let takes_part = |node: &&Node| {
         let name = &metadata_of(*node).name;
-        with_endpoints.as_ref().is_none_or(|nodes| nodes.contains(name))
-            && !ports.iter().any(|port| is_of_node(node, *port))
+        with_endpoints.as_ref().is_none_or(|nodes| nodes.contains(name)) && ports_of_node(node).is_disjoint(&ports)
     };
     let nodes = usable_nodes(world).into_iter();
     let all: Vec<(Vec<String>, Vec<String>)> = nodes.filter(takes_part).map(addresses).collect();
@@ -314,8 +315,6 @@ fn addresses(node: &Node) -> (Vec<String>, Vec<String>) {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use serde_json::{Value, json};
     use trireme_proto::json::decode_value;
 
@@ -357,6 +356,19 @@ mod tests {
                 .map(|ingress| ingress.ip)
                 .collect(),
         )
+    }
+
+    #[test]
+    fn only_the_first_conflicts_are_told() {
+        let mut world = World::new();
+        let taken: Vec<String> = (1..=64).map(|port| port.to_string()).collect();
+        let mut node = node("a", None, "True");
+        node["metadata"]["annotations"] = json!({crate::node_registration::HOST_PORTS: taken.join(",")});
+        put::<Node>(&mut world, &node);
+        let ports: Vec<Value> = (1..=100).map(|port| json!({"port": port})).collect();
+        let service = json!({"metadata": {"name": "web"}, "spec": {"type": "LoadBalancer", "ports": ports}});
+        let service: Service = decode_value(&service).expect("a service").value;
+        assert_eq!(conflicts(&world, &service, false).len(), EVENTS_PER_RECONCILE);
     }
 
     #[test]

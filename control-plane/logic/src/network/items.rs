@@ -1,6 +1,10 @@
 //! The items of the network state, each made from the world by one pure function.
 
-use std::{collections::BTreeSet, fmt, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    net::IpAddr,
+};
 
 use prost::Message as _;
 use trireme_proto::{
@@ -327,7 +331,7 @@ fn endpoints(world: &World, service: &Service, ports: &[ServicePort]) -> (Vec<Ne
         if slice.address_type == "FQDN" {
             continue;
         }
-        let numbers: Vec<u32> = ports.iter().map(|port| number_in(slice, port)).collect();
+        let numbers = numbers_in(slice, ports);
         for found in slice.endpoints.iter().filter_map(|endpoint| target(endpoint, &numbers)) {
             if !seen.insert(found.encode_to_vec()) {
                 continue;
@@ -342,15 +346,20 @@ fn endpoints(world: &World, service: &Service, ports: &[ServicePort]) -> (Vec<Ne
     (endpoints, false)
 }
 
-/// The number that the targets of a slice have for a port of the service; 0 if they do not have it.
-fn number_in(slice: &EndpointSlice, port: &ServicePort) -> u32 {
-    let is_same = |name: &Option<String>, spoken: &Option<String>| {
-        name.as_deref().unwrap_or_default() == port.name
-            && protocol(spoken.as_deref().unwrap_or_default()) == protocol(&port.protocol)
-    };
-    let mut ports = slice.ports.iter();
-    let found = ports.find(|candidate| is_same(&candidate.name, &candidate.protocol));
-    self::port(found.and_then(|found| found.port).unwrap_or_default())
+/// The numbers that the targets of a slice have for the ports of the service; 0 for a port that they do not have.
+fn numbers_in(slice: &EndpointSlice, ports: &[ServicePort]) -> Vec<u32> {
+    let mut numbers = BTreeMap::new();
+    for offered in &slice.ports {
+        let name = offered.name.as_deref().unwrap_or_default();
+        let key = (name, protocol(offered.protocol.as_deref().unwrap_or_default()));
+        numbers.entry(key).or_insert(port(offered.port.unwrap_or_default()));
+    }
+    let mut found = Vec::with_capacity(ports.len());
+    for wanted in ports {
+        let key = (wanted.name.as_str(), protocol(&wanted.protocol));
+        found.push(numbers.get(&key).copied().unwrap_or_default());
+    }
+    found
 }
 
 fn target(endpoint: &Endpoint, numbers: &[u32]) -> Option<NetworkEndpoint> {

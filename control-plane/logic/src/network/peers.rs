@@ -13,7 +13,14 @@ use trireme_proto::api::{
     networking::v1::{NetworkPolicy, NetworkPolicyEgressRule, NetworkPolicyPeer},
 };
 
-use crate::{facts::selectors, kind::metadata_of, object::ObjectKey, validation::int_or_string, world::World};
+use crate::{
+    facts::selectors,
+    kind::metadata_of,
+    limits::{CLUSTER_PEERS_BYTES, NAMESPACE_PEERS_BYTES, PEER_MIN_BYTES},
+    object::ObjectKey,
+    validation::int_or_string,
+    world::World,
+};
 
 /// All peer sets in use, by number.
 #[derive(Debug, Default, PartialEq)]
@@ -67,12 +74,11 @@ impl PeerSelector {
         first.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
 
-    fn selects(&self, world: &World, pod: &Pod) -> bool {
+    fn selects(&self, namespace: Option<&Namespace>, pod: &Pod) -> bool {
         let meta = metadata_of(pod);
         let is_in_namespace = match &self.namespaces {
             Namespaces::One(name) => *name == meta.namespace,
             Namespaces::Matching(selector) => {
-                let namespace = world.get::<Namespace>(&ObjectKey::new("", meta.namespace.as_str()));
                 namespace.is_some_and(|namespace| selectors::matches(selector, &metadata_of(namespace).labels))
             }
         };
@@ -87,17 +93,29 @@ fn names_port_of_any_pod(rule: &NetworkPolicyEgressRule) -> bool {
 }
 
 impl PeerSets {
-    /// The sets that the policies of the world use.
+    /// The sets that the policies of the world use. A set beyond the limits of its namespace is left out, so it allows nothing.
     #[must_use]
     pub(crate) fn of(world: &World) -> Self {
         let mut sets = BTreeMap::new();
+        let mut used: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
         for policy in world.list::<NetworkPolicy>("") {
             let Some(spec) = &policy.spec else { continue };
             let incoming = spec.ingress.iter().flat_map(|rule| &rule.from);
             let outgoing = spec.egress.iter().flat_map(|rule| &rule.to);
+            let namespace = metadata_of(policy).namespace.as_str();
+            let (own_bytes, cluster_bytes) = used.entry(namespace).or_default();
             for peer in incoming.chain(outgoing) {
-                if let Some(selector) = PeerSelector::of(peer, &metadata_of(policy).namespace) {
-                    sets.insert(selector.number(), selector);
+                let (used_bytes, most_bytes) = if peer.namespace_selector.is_some() {
+                    (&mut *cluster_bytes, CLUSTER_PEERS_BYTES)
+                } else {
+                    (&mut *own_bytes, NAMESPACE_PEERS_BYTES)
+                };
+                let with_peer_bytes = *used_bytes + peer.encoded_len().max(PEER_MIN_BYTES);
+                if with_peer_bytes <= most_bytes
+                    && let Some(selector) = PeerSelector::of(peer, namespace)
+                    && sets.insert(selector.number(), selector).is_none()
+                {
+                    *used_bytes = with_peer_bytes;
                 }
             }
             if spec.egress.iter().any(names_port_of_any_pod) {
@@ -128,7 +146,8 @@ impl PeerSets {
     /// Numbers of the sets that a pod is in.
     #[must_use]
     pub(crate) fn containing(&self, world: &World, pod: &Pod) -> BTreeSet<u64> {
-        let sets = self.0.iter().filter(|(_, selector)| selector.selects(world, pod));
+        let namespace = world.get::<Namespace>(&ObjectKey::new("", metadata_of(pod).namespace.as_str()));
+        let sets = self.0.iter().filter(|(_, selector)| selector.selects(namespace, pod));
         sets.map(|(number, _)| *number).collect()
     }
 }

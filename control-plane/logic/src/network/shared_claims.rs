@@ -65,7 +65,10 @@ pub fn holder_of<'w>(world: &'w World, claim: &Claim) -> Option<&'w Service> {
 #[must_use]
 pub fn lost_claims(world: &World, service: &Service) -> BTreeSet<Claim> {
     let own = owners::key_of(service);
-    let is_lost = |claim: &Claim| holder_of(world, claim).is_some_and(|holder| owners::key_of(holder) != own);
+    let is_other = |other: &Service| owners::key_of(other) != own;
+    // The search for the holder reads all ports of each claimant, so it runs only for a value that another service names.
+    let is_lost =
+        |claim: &Claim| naming(world, claim).into_iter().any(is_other) && holder_of(world, claim).is_some_and(is_other);
     claims_of(service).into_iter().filter(is_lost).collect()
 }
 
@@ -73,16 +76,21 @@ pub fn lost_claims(world: &World, service: &Service) -> BTreeSet<Claim> {
 #[must_use]
 pub fn sharing_with(world: &World, service: &Service) -> BTreeSet<ObjectKey> {
     let claims = claims_of(service);
-    let sharing = claims.iter().flat_map(|claim| claimants(world, claim));
+    let sharing = claims.iter().flat_map(|claim| naming(world, claim));
     sharing.map(owners::key_of).collect()
 }
 
-fn claimants<'w>(world: &'w World, claim: &Claim) -> Vec<&'w Service> {
-    let mut found = match claim {
+/// Returns the services whose specs name a value, also if their type does not use it.
+fn naming<'w>(world: &'w World, claim: &Claim) -> Vec<&'w Service> {
+    match claim {
         Claim::ClusterIp(address) => world.services_with_address(*address),
         Claim::NodePort(port) => world.services_with_node_port(*port),
         Claim::PodRange(_) => Vec::new(),
-    };
+    }
+}
+
+fn claimants<'w>(world: &'w World, claim: &Claim) -> Vec<&'w Service> {
+    let mut found = naming(world, claim);
     found.retain(|service| claims_of(*service).contains(claim));
     found
 }

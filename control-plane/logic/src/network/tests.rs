@@ -243,6 +243,24 @@ fn pods_are_sent_only_as_peers() {
 }
 
 #[test]
+fn the_peers_of_one_namespace_are_bounded() {
+    let (mut cluster, mut agent) = (Cluster::default(), Agent::default());
+    cluster.put::<Namespace>(&json!({"metadata": {"name": "shop"}}));
+    cluster.put::<Pod>(&pod("db", "db", "10.128.0.3"));
+    for (namespace, count) in [("many", 1_100), ("one", 1)] {
+        let peer = |number: u32| {
+            let term = json!({"key": format!("{namespace}{number}"), "operator": "DoesNotExist"});
+            json!({"namespaceSelector": {"matchExpressions": [term]}})
+        };
+        let peers: Json = (0..count).map(peer).collect();
+        let spec = json!({"ingress": [{"from": peers}]});
+        cluster.put::<NetworkPolicy>(&json!({"metadata": {"namespace": namespace, "name": "in"}, "spec": spec}));
+    }
+    agent.follow(&cluster);
+    assert_eq!(agent.pod("pod/shop/db").unwrap().peer_sets.len(), 1_024 + 1);
+}
+
+#[test]
 fn a_named_port_without_a_selector_needs_the_ports_of_all_pods() {
     let (mut cluster, mut agent) = (Cluster::default(), Agent::default());
     cluster.put::<Namespace>(&json!({"metadata": {"name": "shop"}}));

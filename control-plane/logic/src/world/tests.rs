@@ -256,6 +256,20 @@ fn a_pod_asks_for_its_largest_step() {
 }
 
 #[test]
+fn an_init_container_adds_its_devices_to_those_of_earlier_sidecars() {
+    let mut pod = mk_pod_with_requests("default", "x", &[]);
+    let spec = pod.spec.as_mut().unwrap();
+    let mut sidecar = spec.containers[0].clone();
+    let mut step = sidecar.clone();
+    sidecar.restart_policy = Some("Always".into());
+    sidecar.resources.get_or_insert_default().requests = resources(&[("a.io/x", "1"), ("a.io/y", "4")]);
+    step.resources.get_or_insert_default().requests = resources(&[("a.io/x", "2")]);
+    spec.init_containers = vec![sidecar, step];
+    let extended = PodRequest::of(&pod).resources.extended;
+    assert_eq!((extended["a.io/x"], extended["a.io/y"]), (3, 4));
+}
+
+#[test]
 fn a_pod_that_is_resized_needs_the_larger_amount() {
     for (asks, has, reason, expected) in [
         ("2", "1", "", 2_000),

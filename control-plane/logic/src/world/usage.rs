@@ -139,11 +139,16 @@ impl PodRequest {
         let mut largest_step = Resources::default();
         for container in &spec.init_containers {
             let request = container_request(container);
-            let mut step = running.clone();
+            // Only this container's resources can reach a new maximum, so the others are not copied.
+            let of_sidecars = |name: &String| Some((name.clone(), *running.extended.get(name)?));
+            let mut step = Resources {
+                extended: request.extended.keys().filter_map(of_sidecars).collect(),
+                ..running
+            };
             step.add(&request, 1);
             largest_step = largest_step.max(&step);
             if container.restart_policy.as_deref() == Some("Always") {
-                running = step;
+                running.add(&request, 1);
             }
         }
         let (mut bare_cpu, mut bare_memory) = (0, 0);

@@ -1,7 +1,7 @@
 //! Computes the endpoints of a Service, grouped by address family and ports. Named target ports can differ between
 //! pods.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trireme_proto::api::{
     core::v1::{Node, ObjectReference, Pod, Service, ServicePort},
@@ -13,6 +13,7 @@ use super::{pods_of, topology::is_automatic};
 use crate::{
     facts::{owners, pods},
     kind::{Kind, metadata_of},
+    limits::SERVICE_PORT_COPIES,
     object::ObjectKey,
     world::World,
 };
@@ -45,21 +46,27 @@ pub(super) type Wanted = BTreeMap<Group, BTreeMap<String, Endpoint>>;
 /// slice.
 pub(super) fn wanted(world: &World, service: &Service) -> Wanted {
     let mut wanted = Wanted::new();
-    for pod in pods_of(world, service).filter(|pod| publishes_always(service) || has_node(world, pod)) {
-        for address in pods::addresses(pod) {
-            let address_type = if address.contains(':') { "IPv6" } else { "IPv4" };
-            if takes_family(service, address_type) {
-                let group = Group {
-                    address_type: address_type.to_owned(),
-                    ports: ports(service, Some(pod)),
-                };
-                let endpoint = endpoint(world, service, pod, address);
-                wanted
-                    .entry(group)
-                    .or_default()
-                    .entry(owners::uid_of(pod).to_owned())
-                    .or_insert(endpoint);
+    let list = service.spec.as_ref().map_or(&[][..], |spec| &spec.ports);
+    let listed = pods_of(world, service)
+        .filter(|pod| !pods::addresses(pod).is_empty() && (publishes_always(service) || has_node(world, pod)));
+    for alike in with_same_targets(list, listed) {
+        let mut by_type: BTreeMap<&str, BTreeMap<String, Endpoint>> = BTreeMap::new();
+        for pod in alike.iter().copied() {
+            for address in pods::addresses(pod) {
+                let address_type = if address.contains(':') { "IPv6" } else { "IPv4" };
+                if takes_family(service, address_type) {
+                    let endpoint = endpoint(world, service, pod, address);
+                    let endpoints = by_type.entry(address_type).or_default();
+                    endpoints.entry(owners::uid_of(pod).to_owned()).or_insert(endpoint);
+                }
             }
+        }
+        for (address_type, endpoints) in by_type {
+            let group = Group {
+                address_type: address_type.to_owned(),
+                ports: ports(list, alike.first().copied()),
+            };
+            wanted.entry(group).or_default().extend(endpoints);
         }
     }
     let families = service.spec.as_ref().map_or(&[][..], |spec| &spec.ip_families);
@@ -72,7 +79,7 @@ pub(super) fn wanted(world: &World, service: &Service) -> Wanted {
         if !wanted.keys().any(|group| group.address_type == *family) {
             let group = Group {
                 address_type: family.clone(),
-                ports: ports(service, None),
+                ports: ports(list, None),
             };
             wanted.insert(group, BTreeMap::new());
         }
@@ -169,8 +176,7 @@ fn hints(service: &Service, node: &str, zone: Option<&String>) -> Option<Endpoin
 }
 
 /// The ports of a service as a pod offers them. A port whose name the pod does not know is left out.
-fn ports(service: &Service, pod: Option<&Pod>) -> Vec<Port> {
-    let list = service.spec.as_ref().map_or(&[][..], |spec| &spec.ports);
+fn ports(list: &[ServicePort], pod: Option<&Pod>) -> Vec<Port> {
     let ports = targets(list, pod).into_iter().map(|(port, number)| Port {
         name: Some(port.name.clone()),
         protocol: Some(protocol(port).to_owned()),
@@ -191,16 +197,39 @@ pub(in crate::controllers) fn protocol(port: &ServicePort) -> &str {
 /// Port numbers of a pod by name and protocol.
 type NamedPorts<'a> = BTreeMap<(&'a str, &'a str), i32>;
 
+fn named_ports(pod: &Pod) -> NamedPorts<'_> {
+    let mut named = NamedPorts::new();
+    let offered = pods::lasting_containers(pods::spec(pod)).flat_map(|container| &container.ports);
+    for port in offered.filter(|port| !port.name.is_empty()) {
+        let key = (port.name.as_str(), port.protocol.as_str());
+        named.entry(key).or_insert(port.container_port);
+    }
+    named
+}
+
+/// Groups pods that have the same [`targets`], so that ports are not copied for each pod. Leaves out the groups beyond
+/// [`SERVICE_PORT_COPIES`].
+pub(in crate::controllers) fn with_same_targets<'a>(
+    ports: &[ServicePort],
+    listed: impl Iterator<Item = &'a Pod>,
+) -> Vec<Vec<&'a Pod>> {
+    let names: BTreeSet<&str> = ports
+        .iter()
+        .filter_map(|port| port.target_port.as_ref()?.as_str())
+        .collect();
+    let mut groups: BTreeMap<NamedPorts<'a>, Vec<&'a Pod>> = BTreeMap::new();
+    for pod in listed {
+        let mut named = named_ports(pod);
+        named.retain(|(name, _), _| names.contains(*name));
+        groups.entry(named).or_default().push(pod);
+    }
+    let most = SERVICE_PORT_COPIES / ports.len().max(1) + 1;
+    groups.into_values().take(most).collect()
+}
+
 /// Returns the ports that have a target, each with its number. Without a pod, only targets that are numbers count.
 pub(in crate::controllers) fn targets<'a>(ports: &'a [ServicePort], pod: Option<&Pod>) -> Vec<(&'a ServicePort, i32)> {
-    let mut named = NamedPorts::new();
-    if let Some(pod) = pod {
-        let offered = pods::lasting_containers(pods::spec(pod)).flat_map(|container| &container.ports);
-        for port in offered.filter(|port| !port.name.is_empty()) {
-            let key = (port.name.as_str(), port.protocol.as_str());
-            named.entry(key).or_insert(port.container_port);
-        }
-    }
+    let named = pod.map(named_ports).unwrap_or_default();
     let found = ports.iter().filter_map(|port| Some((port, target(port, &named)?)));
     found.collect()
 }

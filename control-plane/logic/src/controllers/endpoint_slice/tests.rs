@@ -8,10 +8,11 @@ use trireme_proto::api::{
     meta::v1::{IntOrString, ObjectMeta},
 };
 
-use super::{EndpointSliceController, MANAGED_BY, MANAGER, SERVICE_NAME};
+use super::{EndpointSliceController, MANAGED_BY, MANAGER, SERVICE_NAME, endpoints::with_same_targets};
 use crate::{
     facts::conditions,
     kind::metadata_of,
+    limits::SERVICE_PORT_COPIES,
     testing::{at, harness::Harness, labels, mk_node, mk_pod, mk_service},
 };
 
@@ -369,4 +370,26 @@ fn each_zone_gets_endpoints_for_its_cpus() {
     harness.put(Box::new(unready));
     harness.settle();
     assert!(zones(&harness).is_empty(), "all CPUs are in one zone");
+}
+
+#[test]
+fn pods_share_their_ports_and_copies_are_limited() {
+    let port = ServicePort {
+        target_port: Some(IntOrString::from("http")),
+        ..ServicePort::default()
+    };
+    let ports = vec![port; SERVICE_PORT_COPIES / 10];
+    let offering = |name: &str, container_port: i32| {
+        let mut pod = running("web", 0);
+        pod.spec.as_mut().unwrap().containers[0].ports = vec![ContainerPort {
+            name: name.into(),
+            container_port,
+            ..ContainerPort::default()
+        }];
+        pod
+    };
+    for (name, groups) in [("other", 1), ("http", 11)] {
+        let pods: Vec<Pod> = (1..=20).map(|number| offering(name, number)).collect();
+        assert_eq!(with_same_targets(&ports, pods.iter()).len(), groups);
+    }
 }

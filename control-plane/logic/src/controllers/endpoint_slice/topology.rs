@@ -83,15 +83,16 @@ pub(super) fn set_hints(world: &World, service: &Service, wanted: &mut Wanted) -
 
 /// Returns the share of each zone in the CPUs of the cluster. It is empty if a node lacks its zone or CPUs.
 fn shares(world: &World) -> BTreeMap<&String, f64> {
-    let mut cpus: BTreeMap<&String, i64> = BTreeMap::new();
+    let mut cpus: BTreeMap<&String, f64> = BTreeMap::new();
     for (zone, count) in world.list::<Node>("").filter_map(cpus_of) {
         let Some(zone) = zone.filter(|_| count > 0) else {
             return BTreeMap::new();
         };
-        *cpus.entry(zone).or_default() += count;
+        // A node can report any number, so a sum of integers could overflow.
+        *cpus.entry(zone).or_default() += count as f64;
     }
-    let total: i64 = cpus.values().sum();
-    let share = |(zone, count)| (zone, count as f64 / total as f64);
+    let total: f64 = cpus.values().sum();
+    let share = |(zone, count): (_, f64)| (zone, count / total);
     cpus.into_iter().map(share).collect()
 }
 

@@ -8,7 +8,7 @@ use trireme_proto::api::core::v1::{
 
 use crate::{
     controllers::endpoint_slice::{
-        endpoints::{protocol, targets},
+        endpoints::{protocol, targets, with_same_targets},
         pods_of,
     },
     facts::{owners, pods},
@@ -25,27 +25,39 @@ type PodKey<'a> = (&'a str, &'a str);
 pub(super) fn of(world: &World, service: &Service) -> Vec<EndpointSubset> {
     let spec = service.spec.clone().unwrap_or_default();
     let mut addresses: BTreeMap<PodKey<'_>, (EndpointAddress, bool)> = BTreeMap::new();
-    let mut by_port: BTreeMap<Option<Port>, BTreeSet<PodKey<'_>>> = BTreeMap::new();
-    for pod in pods_of(world, service) {
-        let publishes = spec.publish_not_ready_addresses;
-        let Some(ip) = address_of(pod, &spec).filter(|_| publishes || !owners::is_terminating(pod)) else {
-            continue;
-        };
-        let key = (ip, owners::uid_of(pod));
-        addresses.insert(key, (address(pod, ip, service), publishes || pods::is_ready(pod)));
+    let publishes = spec.publish_not_ready_addresses;
+    let listed = pods_of(world, service)
+        .filter(|pod| address_of(pod, &spec).is_some() && (publishes || !owners::is_terminating(*pod)));
+    // Pods with the same targets, and for each port the places in this list that offer it.
+    let mut members: Vec<Vec<PodKey<'_>>> = Vec::new();
+    let mut by_port: BTreeMap<Option<Port>, BTreeSet<usize>> = BTreeMap::new();
+    for (place, alike) in with_same_targets(&spec.ports, listed).into_iter().enumerate() {
         // A headless service can do without ports.
         if spec.ports.is_empty() && spec.cluster_ip == "None" {
-            by_port.entry(None).or_default().insert(key);
+            by_port.entry(None).or_default().insert(place);
         }
-        for (port, number) in targets(&spec.ports, Some(pod)) {
+        for (port, number) in targets(&spec.ports, alike.first().copied()) {
             let protocol = protocol(port).to_owned();
             let port = (port.name.clone(), number, protocol, port.app_protocol.clone());
-            by_port.entry(Some(port)).or_default().insert(key);
+            by_port.entry(Some(port)).or_default().insert(place);
         }
+        let mut keys = Vec::new();
+        for pod in alike {
+            let Some(ip) = address_of(pod, &spec) else { continue };
+            let key = (ip, owners::uid_of(pod));
+            addresses.insert(key, (address(pod, ip, service), publishes || pods::is_ready(pod)));
+            keys.push(key);
+        }
+        members.push(keys);
+    }
+    let mut by_places: BTreeMap<BTreeSet<usize>, Vec<EndpointPort>> = BTreeMap::new();
+    for (port, places) in by_port {
+        by_places.entry(places).or_default().extend(port.map(endpoint_port));
     }
     let mut groups: BTreeMap<BTreeSet<PodKey<'_>>, Vec<EndpointPort>> = BTreeMap::new();
-    for (port, keys) in by_port {
-        groups.entry(keys).or_default().extend(port.map(endpoint_port));
+    for (places, ports) in by_places {
+        let keys = places.iter().flat_map(|place| &members[*place]);
+        groups.insert(keys.copied().collect(), ports);
     }
     let subset = |(keys, ports): (BTreeSet<PodKey<'_>>, Vec<EndpointPort>)| {
         let found = keys.iter().filter_map(|key| addresses.get(key));
