@@ -32,7 +32,7 @@ pub(crate) const TOKEN_RENEWAL_PERIOD_MAX: Duration = Duration::from_secs(24 * 3
 pub(crate) const RELIST_PERIOD: Duration = Duration::from_secs(1);
 /// Time from the end of a container's process to the first list. It grows by half until the runtime shows the end.
 pub(crate) const EXIT_RELIST_DELAY_MIN: Duration = Duration::from_millis(10);
-/// Maximum number of concurrent operations that create something, over all pods.
+/// Maximum number of concurrent operations that create something, over all pods of a namespace.
 pub(crate) const OPERATIONS_IN_PARALLEL_MAX: usize = 8;
 /// Maximum number of containers, and of images, on which one pod's operations work at the same time. It is below the limits over
 /// all pods, so that one pod cannot take all permits.
@@ -43,11 +43,17 @@ pub(crate) const DECISION_SLOW: Duration = Duration::from_millis(20);
 pub(crate) const DECISION_REST_FACTOR: u32 = 4;
 /// Maximum length of this rest.
 pub(crate) const DECISION_REST_MAX: Duration = Duration::from_secs(5);
+/// Time that the pods of one namespace get for decisions in one round of the event loop. Then they all rest.
+pub(crate) const NAMESPACE_DECISIONS_PERIOD: Duration = Duration::from_millis(100);
+/// Length of this rest, as a multiple of that time. It is shorter than a pod's, so that slow pods take turns.
+pub(crate) const NAMESPACE_REST_FACTOR: u32 = 2;
+/// Number of starts, removals and pulls beyond their limits that only other namespaces can have.
+pub(crate) const PERMITS_FOR_OTHERS: usize = 4;
 /// Time for which an operation that creates something counts towards its limit. A stuck one delays other pods for no longer.
 pub(crate) const OPERATION_PERMIT_PERIOD: Duration = Duration::from_secs(20);
-/// Maximum number of concurrent removals of sandboxes and containers, over all pods.
+/// Maximum number of concurrent removals of sandboxes and containers, over all pods of a namespace.
 pub(crate) const REMOVALS_IN_PARALLEL_MAX: usize = 32;
-/// Maximum number of image pulls that start at the same time.
+/// Maximum number of image pulls of a namespace that start at the same time.
 pub(crate) const PULLS_IN_PARALLEL_MAX: usize = 8;
 /// Time for which a pull counts towards this limit. A slow registry delays pulls from others for no longer.
 pub(crate) const PULL_PERMIT_PERIOD: Duration = Duration::from_secs(5);
@@ -120,7 +126,11 @@ pub(crate) const STATUS_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of hollow nodes that join at the same time.
 pub(crate) const JOINS_IN_PARALLEL_MAX: usize = 32;
 /// Maximum number of queued events. Further events are dropped.
-pub(crate) const EVENTS_WAITING_MAX: usize = 1024;
+pub(crate) const EVENTS_WAITING_MAX: usize = 2048;
+/// The part of them that one namespace can have.
+pub(crate) const EVENTS_WAITING_PER_NAMESPACE_MAX: usize = 768;
+/// The part of them that one pod can have.
+pub(crate) const EVENTS_WAITING_PER_POD_MAX: usize = 128;
 /// Number of recent events that are kept to count repetitions.
 pub(crate) const EVENTS_KNOWN_MAX: usize = 1024;
 /// Maximum number of events that one pod can send in a burst.
@@ -220,12 +230,35 @@ pub(crate) const IMAGE_LAYERS_MAX: usize = 128;
 /// Maximum size of a value after `$(NAME)` references are expanded, in bytes. References in expanded text are not
 /// expanded again.
 pub(crate) const EXPANDED_VALUE_MAX_BYTES: usize = 1024 * 1024;
-/// Maximum size of a container's variables together, and of a command line, in bytes. Linux starts no program with more than 6 MiB.
+/// Maximum size of a container's variables and command line together, in bytes. Linux starts no program with more than 6 MiB.
 pub(crate) const EXPANDED_WORDS_MAX_BYTES: usize = 8 * 1024 * 1024;
-/// Maximum length of a subPath after its references are expanded, in bytes. It is that of Linux.
+/// Maximum length of a subPath or a program's name after its references are expanded, in bytes. It is that of Linux.
 pub(crate) const EXPANDED_PATH_MAX_BYTES: usize = 4096;
 /// Maximum size of the files that the agent writes into the volumes of one pod, in bytes.
 pub(crate) const VOLUME_FILES_MAX_BYTES: usize = 256 * 1024 * 1024;
+/// Maximum size of the annotations that the runtime gets with a sandbox, in bytes. It repeats them in its list of all sandboxes, and
+/// containerd sends no list of more than 16 MiB.
+pub(crate) const SANDBOX_ANNOTATIONS_MAX_BYTES: usize = 8 * 1024;
+/// The same for a pod with a runtime class. Runtimes with virtual machines read large policies from annotations.
+pub(crate) const CLASS_ANNOTATIONS_MAX_BYTES: usize = 128 * 1024;
+/// Size that the sandboxes and containers of finished pods may have in the runtime's lists, in bytes. Older ones are removed.
+pub(crate) const FINISHED_LISTED_MAX_BYTES: usize = 4 * 1024 * 1024;
+/// Size with which a sandbox or container counts for this beside the pod's annotations, in bytes.
+pub(crate) const LISTED_ITEM_BYTES: usize = 2 * 1024;
+/// Maximum size of a response of the runtime, in bytes: a list of all pods of a large node.
+pub(crate) const RUNTIME_ANSWER_MAX_BYTES: usize = 128 * 1024 * 1024;
+/// Maximum size of the message of an event, of a failure and of a container's state, in bytes. It can quote any part of a pod.
+pub(crate) const MESSAGE_MAX_BYTES: usize = 16 * 1024;
+/// Size that the messages of one state may have over all containers of a pod, in bytes.
+pub(crate) const STATE_MESSAGES_MAX_BYTES: usize = 128 * 1024;
+/// Size that the files in memory may have in a pod with a lower memory limit, in bytes.
+pub(crate) const MEMORY_FILES_MIN_BYTES: usize = 1024 * 1024;
+/// Maximum number of different tokens in the volumes of one pod.
+pub(crate) const POD_TOKENS_MAX: usize = 128;
+/// Maximum size of the pull secrets of one pod that are read, in bytes.
+pub(crate) const PULL_SECRETS_MAX_BYTES: usize = 2 * 1024 * 1024;
+/// Maximum size of the files in which a container's variables are looked up, in bytes. A file counts for each variable.
+pub(crate) const ENV_FILES_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum size of a file from which environment variables are read, in bytes.
 pub(crate) const ENV_FILE_MAX_BYTES: u64 = 1024 * 1024;
 /// Maximum size of a container's termination message, in bytes, as in Kubernetes.
@@ -258,8 +291,12 @@ pub(crate) const DNS_ADDRESS_CHECK_PERIOD: Duration = Duration::from_secs(2);
 pub(crate) const DNS_TTL_SECONDS: u32 = 5;
 /// Largest DNS message over UDP, in bytes: it fits into one packet on every usual path (DNS flag day 2020).
 pub(crate) const DNS_UDP_BYTES_MAX: u16 = 1_232;
-/// DNS queries over UDP that wait for other name servers, and as many connections. Further queries get only the cluster's names;
-/// further connections are closed.
+/// Size of each buffer of the DNS server's UDP socket, in bytes. It holds a burst of one client beside the messages of the others.
+pub(crate) const DNS_UDP_BUFFER_BYTES: usize = 2 << 20;
+/// Size of each buffer of a DNS connection, in bytes. The kernel would let it grow to megabytes for a client that does not read.
+pub(crate) const DNS_TCP_BUFFER_BYTES: u32 = 32 << 10;
+/// DNS queries over UDP that wait for their turn, as many that wait for other name servers, and as many connections. Further
+/// queries are dropped, or get only the cluster's names; further connections are closed.
 pub(crate) const DNS_QUERIES_MAX: usize = 4_096;
 /// The part of them that one client can have.
 pub(crate) const DNS_QUERIES_PER_CLIENT_MAX: usize = 512;
@@ -287,5 +324,9 @@ pub(crate) const FILTER_COMMENT_BYTES_MAX: usize = 127;
 pub(crate) const NETWORK_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum number of the kernel's rules for the network policies of one namespace on one node, in each address family.
 pub(crate) const POLICY_RULES_PER_NAMESPACE_MAX: usize = 50_000;
+/// Maximum number of the kernel's sets for them. The kernel searches a table's sets one by one for each rule that it is given.
+pub(crate) const POLICY_SETS_PER_NAMESPACE_MAX: usize = 2_048;
+/// Maximum number of the kernel's entries for the services of one namespace on one node.
+pub(crate) const SERVICE_ENTRIES_PER_NAMESPACE_MAX: usize = 1_000_000;
 /// Time for which a pod's start waits for its network policies before it fails and is tried again.
 pub(crate) const POLICY_TIMEOUT: Duration = Duration::from_secs(30);

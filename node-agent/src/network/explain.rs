@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use super::dns::zone::{Found, Record, Wanted, look_up};
+use super::dns::zone::{Found, Record, Selection, Wanted, look_up};
 use super::local::{LocalPod, LocalPods};
 use super::plan::Protocol;
 use super::plan::pod_table::PodPlan;
@@ -78,7 +78,7 @@ fn follow(state: &NetworkState, name: &str) -> Option<Resolution> {
     for _ in 0..ALIASES_MAX {
         let last = names.last()?;
         let labels: Vec<String> = last.split('.').map(str::to_owned).collect();
-        match look_up(state, &labels, Wanted::Addresses) {
+        match look_up(state, &labels, &mut Selection::all(Wanted::Addresses)) {
             Found::Unknown | Found::Nothing => return None,
             Found::Elsewhere => return Some(Resolution::Elsewhere { names }),
             Found::Alias(target) => names.push(target),

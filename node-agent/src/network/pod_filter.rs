@@ -16,7 +16,7 @@ use super::plan::pod_table::{FlowChanges, PodPlan, at_any_address, table_name};
 use super::plan::policies::{Direction, isolating};
 use super::plan::table::{Family, Table};
 use super::plan::walk::{Packet, is_forwarded};
-use super::state::{Changes, SharedNetwork};
+use super::state::{Changes, NetworkState, SharedNetwork};
 use crate::events::PodEvent;
 use crate::limits;
 use crate::session::event_recorder::EventRecorder;
@@ -164,8 +164,9 @@ impl PodFilter {
     fn tell_incomplete(&self, policy: &str) {
         let message = format!(
             "a rule of the network policy {policy} allows nothing on this node: the policies of its namespace need more than {} \
-             rules of the kernel; name fewer peers or ports",
-            limits::POLICY_RULES_PER_NAMESPACE_MAX
+             rules or {} sets of the kernel; name fewer peers or ports",
+            limits::POLICY_RULES_PER_NAMESPACE_MAX,
+            limits::POLICY_SETS_PER_NAMESPACE_MAX
         );
         tracing::warn!("{message}");
         self.events.tell_of_node(PodEvent::warning(failures::REASON, message));
@@ -201,20 +202,20 @@ impl PodFilter {
                 }
             };
             let known = Arc::clone(&pods.borrow_and_update());
-            let revision = {
+            let inputs = {
                 let state = self.network.read();
                 // An incomplete state would lift the isolation that the last agent left.
                 if !state.is_complete() {
                     continue;
                 }
-                writer.plan.update(&state, &changes, &known);
-                state.revision
+                writer.plan.inputs(&state, &changes, &known)
             };
+            let revision = inputs.revision;
+            writer = write(writer, inputs, changes, Arc::clone(&known)).await?;
             let told = std::mem::replace(&mut incomplete, writer.plan.incomplete_policies());
             for policy in incomplete.difference(&told) {
                 self.tell_incomplete(policy);
             }
-            writer = write(writer).await?;
             if std::mem::take(&mut is_first) && !writer.plan.tables().any(|table| table.family == Family::V6) {
                 // An earlier agent may have had such pods. A kernel without IPv6 refuses, and has nothing to remove.
                 let name = table_name(&self.instance);
@@ -225,8 +226,14 @@ impl PodFilter {
     }
 }
 
-async fn write(mut writer: Writer) -> Result<Writer, KernelError> {
+async fn write(
+    mut writer: Writer,
+    inputs: NetworkState,
+    changes: Changes,
+    pods: Arc<LocalPods>,
+) -> Result<Writer, KernelError> {
     let work = move || {
+        writer.plan.update(&inputs, &changes, &pods);
         writer.kernel.write(writer.plan.tables_mut())?;
         if let Some(changes) = writer.plan.take_flow_changes() {
             end_flows(&writer.plan, &changes)?;

@@ -2,21 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use tokio::time::Instant;
 
-use super::failures::FailureReporter;
+use super::failures::{self, FailureReporter};
 use super::health_checks::HealthChecks;
 use super::kernel::{self, Kernel, KernelError, Monitor};
 use super::machine::{self, MachineLock};
 use super::plan::Protocol;
+use super::plan::service_room::ServiceRoom;
 use super::plan::service_table::{ServicePlan, listener_probe, table_name};
 use super::plan::services::Front;
 use super::plan::table::Table;
 use super::range;
-use super::state::{Changes, Key, SharedNetwork};
+use super::state::{Changes, Key, NetworkState, SharedNetwork};
+use crate::events::PodEvent;
 use crate::limits;
 use crate::session::event_recorder::EventRecorder;
 use crate::usage::operations::OperationCounts;
@@ -33,13 +35,12 @@ pub(super) async fn run(
     tunnel_port: Option<u16>,
     counts: OperationCounts,
 ) {
-    let has_pod_network = events.is_some();
     network.reached(1).await;
     let table = table_name(&network.read().settings.dns_addresses);
     if let Err(error) = std::fs::write(&file, &table) {
         tracing::warn!(file = %file.display(), %error, "cannot note the name of the service table");
     }
-    let mut failures = FailureReporter::new("services", events);
+    let mut failures = FailureReporter::new("services", events.clone());
     let _lock = loop {
         match MachineLock::acquire(&table).await {
             Ok(lock) => break lock,
@@ -53,7 +54,7 @@ pub(super) async fn run(
         tokio::time::sleep(limits::NETWORK_RETRY_DELAY).await;
     };
     loop {
-        let Err(error) = serve((&node, &table), &network, has_pod_network, tunnel_port, &counts).await;
+        let Err(error) = serve((&node, &table), &network, events.as_ref(), tunnel_port, &counts).await;
         counts.services_failed();
         failures.tell(&error);
         if error.is_permanent() {
@@ -72,7 +73,7 @@ struct Proxy {
 async fn serve(
     (node, table): (&str, &str),
     network: &SharedNetwork,
-    has_pod_network: bool,
+    events: Option<&EventRecorder>,
     tunnel_port: Option<u16>,
     counts: &OperationCounts,
 ) -> Result<Infallible, KernelError> {
@@ -89,10 +90,12 @@ async fn serve(
     let mut proxy = Proxy { plan, kernel };
     let mut subscription = network.subscribe();
     let mut health = HealthChecks::default();
+    let mut room = ServiceRoom::default();
+    let mut omitted: BTreeSet<String> = BTreeSet::new();
     let mut addresses = BTreeSet::new();
     let mut is_configured = false;
     loop {
-        let changes = tokio::select! {
+        let mut changes = tokio::select! {
             changes = subscription.changed() => changes,
             disturbed = monitor.disturbed() => {
                 disturbed?;
@@ -109,14 +112,19 @@ async fn serve(
         if changes.all || changes.keys.iter().any(|key| matches!(key, Key::Node(_))) {
             addresses = machine::addresses();
         }
-        {
+        let inputs = {
             let state = network.read();
-            proxy.plan.update(&state, &changes, &addresses);
-            health.update(&state, &changes, proxy.plan.local());
-        }
-        proxy = write(proxy).await?;
+            changes.all |= proxy.plan.needs_all(&state, &changes, &addresses);
+            room.inputs(&state, &mut changes)
+        };
+        proxy = write(proxy, inputs, changes.clone(), addresses.clone()).await?;
+        health.update(&network.read(), &changes, proxy.plan.local());
         counts.services_synced(began.elapsed());
-        if has_pod_network && !is_configured {
+        let told = std::mem::replace(&mut omitted, room.omitted().collect());
+        for service in omitted.difference(&told) {
+            tell_omitted(service, events);
+        }
+        if events.is_some() && !is_configured {
             let pod_ranges = range::parse_all(&network.read().settings.pod_cidrs);
             machine::configure_kernel(&pod_ranges, tunnel_port.is_some());
             is_configured = true;
@@ -124,10 +132,28 @@ async fn serve(
     }
 }
 
+fn tell_omitted(service: &str, events: Option<&EventRecorder>) {
+    let message = format!(
+        "the service {service} gets no connections on this node: the services of its namespace need more than {} entries of the \
+         kernel; give them fewer ports or endpoints",
+        limits::SERVICE_ENTRIES_PER_NAMESPACE_MAX
+    );
+    tracing::warn!("{message}");
+    if let Some(events) = events {
+        events.tell_of_node(PodEvent::warning(failures::REASON, message));
+    }
+}
+
 /// Writes what changed, then ends UDP flows to endpoints that do not serve any more: no packet of UDP says that its receiver is
 /// gone, so a busy sender would keep such a flow alive for ever.
-async fn write(mut proxy: Proxy) -> Result<Proxy, KernelError> {
+async fn write(
+    mut proxy: Proxy,
+    inputs: NetworkState,
+    changes: Changes,
+    addresses: BTreeSet<IpAddr>,
+) -> Result<Proxy, KernelError> {
     let work = move || {
+        proxy.plan.update(&inputs, &changes, &addresses);
         let written = proxy.kernel.write(proxy.plan.tables_mut())?;
         if let Some(written) = written {
             tracing::debug!(

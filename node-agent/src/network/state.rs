@@ -4,6 +4,7 @@
 //! gathers the keys which changed since the consumer last looked, so a slow consumer never delays another.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
@@ -40,6 +41,8 @@ pub struct NetworkState {
     pub nodes: BTreeMap<String, NetworkNode>,
     /// All services by namespace and name.
     pub services: BTreeMap<(String, String), NetworkService>,
+    /// Index for reverse DNS queries: cluster IPs and the addresses of headless services, each with its service.
+    pub named_addresses: BTreeSet<(IpAddr, Arc<(String, String)>)>,
     /// All network policies by namespace and name.
     pub policies: BTreeMap<(String, String), NetworkPolicyRules>,
     /// Pods that policies name as peers, by namespace and name.
@@ -47,7 +50,7 @@ pub struct NetworkState {
 }
 
 /// Changes since a subscriber last looked.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Changes {
     /// The whole state was replaced: `keys` does not name everything that changed.
     pub(crate) all: bool,
@@ -214,6 +217,29 @@ impl NetworkState {
         self.revision > 0
     }
 
+    /// Returns the services that give a DNS name to an address.
+    pub(crate) fn services_at(&self, address: IpAddr) -> impl Iterator<Item = &NetworkService> {
+        let first: (IpAddr, Arc<(String, String)>) = (address, Arc::default());
+        let named = self.named_addresses.range(first..);
+        let named = named.take_while(move |(found, _)| *found == address);
+        named.filter_map(|(_, name)| self.services.get(&**name))
+    }
+
+    /// Adds, replaces or removes a service.
+    pub(crate) fn set_service(&mut self, name: (String, String), service: Option<NetworkService>) {
+        let owner = Arc::new(name.clone());
+        if let Some(old) = self.services.remove(&name) {
+            for address in named_addresses(&old) {
+                self.named_addresses.remove(&(address, Arc::clone(&owner)));
+            }
+        }
+        if let Some(service) = service {
+            let named = named_addresses(&service).map(|address| (address, Arc::clone(&owner)));
+            self.named_addresses.extend(named);
+            self.services.insert(name, service);
+        }
+    }
+
     /// Applies one entry; returns its key, or `None` if the entry is of an unknown kind.
     fn apply(&mut self, entry: NetworkEntry) -> Option<Key> {
         let key = Key::parse(&entry.key)?;
@@ -227,10 +253,10 @@ impl NetworkState {
                 self.nodes.remove(name);
             }
             (Key::Service(namespace, name), Some(Value::Service(service))) => {
-                self.services.insert((namespace.clone(), name.clone()), service);
+                self.set_service((namespace.clone(), name.clone()), Some(service));
             }
             (Key::Service(namespace, name), _) => {
-                self.services.remove(&(namespace.clone(), name.clone()));
+                self.set_service((namespace.clone(), name.clone()), None);
             }
             (Key::Policy(namespace, name), Some(Value::Policy(policy))) => {
                 self.policies.insert((namespace.clone(), name.clone()), policy);
@@ -263,6 +289,20 @@ impl Key {
             _ => return None,
         })
     }
+}
+
+fn named_addresses(service: &NetworkService) -> impl Iterator<Item = IpAddr> {
+    let endpoints = if service.headless {
+        service.endpoints.as_slice()
+    } else {
+        &[]
+    };
+    let ready = endpoints.iter().filter(|endpoint| endpoint.ready);
+    let texts = service
+        .cluster_ips
+        .iter()
+        .chain(ready.map(|endpoint| &endpoint.address));
+    texts.filter_map(|text| text.parse().ok())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

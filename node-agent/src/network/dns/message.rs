@@ -43,6 +43,8 @@ pub(crate) struct Content {
     pub(crate) additional: Vec<(String, IpAddr)>,
     /// There is no such name.
     pub(crate) is_missing: bool,
+    /// The name may have more records.
+    pub(crate) is_truncated: bool,
 }
 
 /// Message that is no query that can be answered.
@@ -105,9 +107,19 @@ impl Query {
         error(&self.message, rcode)
     }
 
+    fn bytes_max(&self, is_udp: bool) -> usize {
+        usize::from(if is_udp { self.udp_bytes } else { u16::MAX })
+    }
+
+    /// A number of records that is just too large for any response.
+    pub(crate) fn records_max(&self, is_udp: bool) -> usize {
+        self.bytes_max(is_udp) / ADDRESS_BYTES_MIN + 1
+    }
+
     /// The response with `content`. Over UDP it has only as many records as the client can take.
     pub(crate) fn respond(&self, mut content: Content, domain: &str, is_udp: bool) -> Vec<u8> {
-        let bytes_max = usize::from(if is_udp { self.udp_bytes } else { u16::MAX });
+        let bytes_max = self.bytes_max(is_udp);
+        content.records.truncate(self.records_max(is_udp));
         let room_bytes = bytes_max.min(ADDITIONAL_BYTES_MAX);
         if !content.additional.is_empty()
             && content.additional.len() * ADDRESS_BYTES_MIN <= room_bytes
@@ -118,7 +130,7 @@ impl Query {
         }
         // A response without its additional section does not count as truncated (RFC 2181).
         content.additional.clear();
-        let mut is_truncated = false;
+        let mut is_truncated = content.is_truncated;
         loop {
             let Ok(mut response) = self.compose(&content, domain) else {
                 return self.fail(Rcode::SERVFAIL);

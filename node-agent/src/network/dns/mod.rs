@@ -17,7 +17,7 @@ use rand::seq::SliceRandom as _;
 use tokio::task::JoinSet;
 
 use self::message::{Content, Malformed, Query, has_type};
-use self::zone::{Found, Wanted};
+use self::zone::{Found, Selection, Wanted};
 use super::pods::{add_local_address, remove_local_address};
 use super::state::SharedNetwork;
 use crate::limits;
@@ -80,16 +80,22 @@ async fn respond(
     };
     let mut labels = query.labels.clone();
     let mut alias = None;
-    let wanted = if query.rtype == Rtype::SRV {
-        Wanted::Ports
-    } else {
-        Wanted::Addresses
+    let wanted = match query.rtype {
+        Rtype::SRV => Wanted::Ports,
+        Rtype::A => Wanted::Family { is_ipv6: false },
+        Rtype::AAAA => Wanted::Family { is_ipv6: true },
+        _ => Wanted::Addresses,
+    };
+    let mut selection = Selection {
+        wanted,
+        room: query.records_max(is_udp),
+        start: usize::try_from(rand::random::<u32>()).unwrap_or(0),
     };
     for _ in 0..ALIASES_MAX {
         let (found, domain) = {
             let state = network.read();
             (
-                zone::look_up(&state, &labels, wanted),
+                zone::look_up(&state, &labels, &mut selection),
                 state.settings.cluster_domain.clone(),
             )
         };
@@ -103,8 +109,8 @@ async fn respond(
                 Some((records, is_missing)) => Content {
                     alias,
                     records,
-                    additional: Vec::new(),
                     is_missing,
+                    ..Content::default()
                 },
                 None => return Some(query.fail(Rcode::SERVFAIL)),
             },
@@ -127,15 +133,18 @@ async fn respond(
                 records.retain(|record| has_type(record, query.rtype));
                 // Many programs use the first address. Without this, one pod of a headless service would get all connections.
                 records.shuffle(&mut rand::rng());
-                let additional = match wanted {
-                    Wanted::Ports => zone::target_addresses(&network.read(), &labels, &records),
-                    Wanted::Addresses => Vec::new(),
+                let is_truncated = selection.room == 0 && !records.is_empty();
+                let additional = if wanted == Wanted::Ports && !is_truncated {
+                    zone::target_addresses(&network.read(), &labels, &records)
+                } else {
+                    Vec::new()
                 };
                 Content {
                     alias,
                     records,
                     additional,
                     is_missing: false,
+                    is_truncated,
                 }
             }
         };
@@ -273,6 +282,27 @@ mod tests {
             let (answers, length) = (response.header_counts().ancount(), response.as_slice().len());
             assert_eq!((answers == 60, length > 512), (!is_truncated, !is_truncated));
             assert!(answers > 25, "{answers}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_responses_with_records_are_truncated() {
+        let network = network(5_000);
+        for is_udp in [true, false] {
+            for (rtype, is_truncated) in [
+                (Rtype::A, true),
+                (Rtype::ANY, true),
+                (Rtype::AAAA, false),
+                (Rtype::MX, false),
+            ] {
+                let response = ask(&network, query("alias.shop.svc.cluster.local", rtype, None), is_udp).await;
+                let has_records = response.header_counts().ancount() > 1;
+                assert_eq!(
+                    (response.header().tc(), has_records),
+                    (is_truncated, is_truncated),
+                    "{rtype}"
+                );
+            }
         }
     }
 

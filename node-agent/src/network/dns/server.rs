@@ -8,12 +8,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use super::permits::Permits;
+use super::permits::{Permit, Permits};
 use super::respond;
 use super::upstream::Upstream;
 use crate::limits;
@@ -53,6 +54,9 @@ fn bind_udp(at: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(at), Type::DGRAM, None)?;
     socket.set_reuse_port(true)?;
     socket.set_nonblocking(true)?;
+    // The kernel's smaller default works, too.
+    let _ = setsockopt(&socket, sockopt::RcvBufForce, &limits::DNS_UDP_BUFFER_BYTES);
+    let _ = setsockopt(&socket, sockopt::SndBufForce, &limits::DNS_UDP_BUFFER_BYTES);
     socket.bind(&at.into())?;
     UdpSocket::from_std(socket.into())
 }
@@ -65,6 +69,8 @@ fn bind_tcp(at: SocketAddr) -> io::Result<TcpListener> {
     };
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(true)?;
+    socket.set_recv_buffer_size(limits::DNS_TCP_BUFFER_BYTES)?;
+    socket.set_send_buffer_size(limits::DNS_TCP_BUFFER_BYTES)?;
     socket.bind(at)?;
     socket.listen(limits::DNS_TCP_BACKLOG)
 }
@@ -74,25 +80,26 @@ async fn serve_udp(
     upstream: &Upstream,
     socket: &Arc<UdpSocket>,
 ) -> io::Result<std::convert::Infallible> {
-    let permits = Permits::default();
+    let (waiting, forwarded) = (Permits::default(), Permits::default());
     let mut buffer = vec![0; usize::from(limits::DNS_UDP_BYTES_MAX)];
+    // This loop answers nothing itself: the kernel drops the queries of all clients if it falls behind.
     loop {
         let (length, sender) = socket.recv_from(&mut buffer).await?;
-        let query = buffer[..length].to_vec();
-        let Some(permit) = permits.take(sender.ip()) else {
-            // The cluster's names go on while other name servers are slow.
-            if let Some(response) = respond(network, None, query, true).await {
-                let _ = socket.try_send_to(&response, sender);
-            }
+        let Some(place) = waiting.take(sender.ip()) else {
             continue;
         };
+        let (query, forwarded) = (buffer[..length].to_vec(), forwarded.clone());
         let (network, upstream, socket) = (network.clone(), upstream.clone(), Arc::clone(socket));
         tokio::spawn(async move {
-            if let Some(response) = respond(&network, Some(&upstream), query, true).await {
-                // A client that is gone needs no response.
-                let _ = socket.send_to(&response, sender).await;
+            place.wait_for_turn().await;
+            drop(place);
+            // The cluster's names go on while other name servers are slow.
+            let permit = forwarded.take(sender.ip());
+            let upstream = permit.is_some().then_some(&upstream);
+            if let Some(response) = respond(&network, upstream, query, true).await {
+                // A client that gets no response asks again.
+                let _ = socket.try_send_to(&response, sender);
             }
-            drop(permit);
         });
     }
 }
@@ -111,13 +118,17 @@ async fn serve_tcp(
         let (network, upstream) = (network.clone(), upstream.clone());
         tokio::spawn(async move {
             // The client has closed the connection, or is too slow.
-            let _ = serve_stream(&network, &upstream, stream).await;
-            drop(permit);
+            let _ = serve_stream(&network, &upstream, &permit, stream).await;
         });
     }
 }
 
-async fn serve_stream(network: &SharedNetwork, upstream: &Upstream, mut stream: TcpStream) -> io::Result<()> {
+async fn serve_stream(
+    network: &SharedNetwork,
+    upstream: &Upstream,
+    permit: &Permit,
+    mut stream: TcpStream,
+) -> io::Result<()> {
     loop {
         let query = timeout(limits::DNS_TCP_IDLE, async {
             let length = stream.read_u16().await?;
@@ -126,6 +137,7 @@ async fn serve_stream(network: &SharedNetwork, upstream: &Upstream, mut stream: 
             io::Result::Ok(query)
         });
         let query = query.await??;
+        permit.wait_for_turn().await;
         let Some(response) = respond(network, Some(upstream), query, false).await else {
             return Ok(());
         };

@@ -13,8 +13,6 @@ use crate::network::state::NetworkState;
 
 /// Version of the specification that the records follow, told at `dns-version`.
 const SPECIFICATION: &str = "1.1.0";
-/// Maximum number of `SRV` records that are built for a name. No DNS message has room for as many.
-const PORT_RECORDS_MAX: usize = 4_096;
 
 /// Meaning of a name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,17 +47,59 @@ pub(crate) enum Record {
 pub(crate) enum Wanted {
     /// `A` and `AAAA`.
     Addresses,
+    /// `A` or `AAAA`. Records of the other type take no room.
+    Family { is_ipv6: bool },
     /// `SRV`.
     Ports,
 }
 
+/// Chooses the records that a look-up builds. A name can have far more than fit into a response.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Selection {
+    /// Type of the records.
+    pub(crate) wanted: Wanted,
+    /// Number of records that may still be built. At 0, some may be left out.
+    pub(crate) room: usize,
+    /// Any number. It chooses the endpoint of a service with which the records begin.
+    pub(crate) start: usize,
+}
+
+impl Selection {
+    /// Selects all records of a type.
+    pub(crate) const fn all(wanted: Wanted) -> Self {
+        Self {
+            wanted,
+            room: usize::MAX,
+            start: 0,
+        }
+    }
+
+    /// Takes the records that have room, without repetitions: several slices can name one address, each with other ports.
+    fn take(&mut self, records: impl Iterator<Item = Record>) -> Vec<Record> {
+        let mut records: Vec<Record> = records.take(self.room).collect();
+        self.room -= records.len();
+        let mut known = HashSet::new();
+        records.retain(|record| known.insert(record.clone()));
+        records
+    }
+
+    fn take_addresses<'a>(&mut self, texts: impl Iterator<Item = &'a String>) -> Vec<Record> {
+        let wanted = self.wanted;
+        let texts = texts.filter(|text| match wanted {
+            Wanted::Family { is_ipv6 } => text.contains(':') == is_ipv6,
+            Wanted::Addresses | Wanted::Ports => true,
+        });
+        self.take(texts.filter_map(|text| text.parse().ok()).map(Record::Address))
+    }
+}
+
 /// Looks up a name, given as labels in lower case, the most significant one last.
-pub(crate) fn look_up(state: &NetworkState, labels: &[String], wanted: Wanted) -> Found {
+pub(crate) fn look_up(state: &NetworkState, labels: &[String], selection: &mut Selection) -> Found {
     if !state.is_complete() {
         return Found::Unknown;
     }
     if let Some(address) = reversed_address(labels) {
-        return pointers(state, address);
+        return pointers(state, address, selection);
     }
     let domain: Vec<&str> = state.settings.cluster_domain.split('.').collect();
     let Some(at) = labels
@@ -77,15 +117,15 @@ pub(crate) fn look_up(state: &NetworkState, labels: &[String], wanted: Wanted) -
         [namespace, "svc" | "pod"] if has_services(state, namespace) => exists(),
         [address, _, "pod"] => pod_address(address),
         [name, namespace, "svc"] => match service_of(state, namespace, name) {
-            Some(service) => of_service(state, service, wanted),
+            Some(service) => of_service(state, service, selection),
             None => Found::Nothing,
         },
         [first, name, namespace, "svc"] => match service_of(state, namespace, name) {
-            Some(service) => below_service(state, service, first, wanted),
+            Some(service) => below_service(state, service, first, selection),
             None => Found::Nothing,
         },
         [port, protocol, name, namespace, "svc"] => match service_of(state, namespace, name) {
-            Some(service) => of_port(state, service, port, protocol),
+            Some(service) => of_port(state, service, port, protocol, selection),
             None => Found::Nothing,
         },
         _ => Found::Nothing,
@@ -112,7 +152,7 @@ pub(crate) fn target_addresses(state: &NetworkState, labels: &[String], records:
     };
     let own_name = full_name(state, service);
     let of_ips = service.cluster_ips.iter().map(|address| (own_name.clone(), address));
-    let of_pods = ready_endpoints(service).map(|pod| (format!("{}.{own_name}", host_of(pod)), &pod.address));
+    let of_pods = ready_endpoints(service, 0).map(|pod| (format!("{}.{own_name}", host_of(pod)), &pod.address));
     let wanted = of_ips
         .chain(of_pods)
         .filter(|(target, _)| targets.contains(target.as_str()));
@@ -139,51 +179,46 @@ fn service_of<'a>(state: &'a NetworkState, namespace: &str, name: &str) -> Optio
     state.services.get(&(namespace.to_owned(), name.to_owned()))
 }
 
-fn of_service(state: &NetworkState, service: &NetworkService, wanted: Wanted) -> Found {
+fn of_service(state: &NetworkState, service: &NetworkService, selection: &mut Selection) -> Found {
     if !service.external_name.is_empty() {
         return Found::Alias(service.external_name.trim_end_matches('.').to_lowercase());
     }
     if service.headless {
-        return of_endpoints(state, service, &ready_endpoints(service).collect::<Vec<_>>(), wanted);
+        let endpoints = ready_endpoints(service, selection.start);
+        return of_endpoints(state, service, endpoints, selection);
     }
-    Found::Records(match wanted {
-        Wanted::Addresses => addresses(service.cluster_ips.iter()).collect(),
-        Wanted::Ports => {
-            let own_name = full_name(state, service);
-            let records = service
-                .ports
-                .iter()
-                .filter_map(|port| port_record(port.port, &own_name))
-                .take(PORT_RECORDS_MAX);
-            distinct(records.collect())
-        }
-    })
+    if selection.wanted != Wanted::Ports {
+        return Found::Records(selection.take_addresses(service.cluster_ips.iter()));
+    }
+    let own_name = full_name(state, service);
+    let records = service
+        .ports
+        .iter()
+        .filter_map(|port| port_record(port.port, &own_name));
+    Found::Records(selection.take(records))
 }
 
 /// Records of some endpoints of a service. Without an endpoint there is no such name.
-fn of_endpoints(
+fn of_endpoints<'a>(
     state: &NetworkState,
     service: &NetworkService,
-    endpoints: &[&NetworkEndpoint],
-    wanted: Wanted,
+    endpoints: impl Iterator<Item = &'a NetworkEndpoint>,
+    selection: &mut Selection,
 ) -> Found {
-    if endpoints.is_empty() {
+    let mut endpoints = endpoints.peekable();
+    if endpoints.peek().is_none() {
         return Found::Nothing;
     }
-    let records: Vec<Record> = match wanted {
-        Wanted::Addresses => addresses(endpoints.iter().map(|endpoint| &endpoint.address)).collect(),
-        Wanted::Ports => {
-            let own_name = full_name(state, service);
-            let mut records = Vec::new();
-            for endpoint in endpoints {
-                let target = format!("{}.{own_name}", host_of(endpoint));
-                let of_endpoint = endpoint.ports.iter().filter_map(|port| port_record(*port, &target));
-                records.extend(of_endpoint.take(PORT_RECORDS_MAX - records.len()));
-            }
-            records
-        }
-    };
-    Found::Records(distinct(records))
+    if selection.wanted != Wanted::Ports {
+        return Found::Records(selection.take_addresses(endpoints.map(|endpoint| &endpoint.address)));
+    }
+    let own_name = full_name(state, service);
+    let records = endpoints.flat_map(|endpoint| {
+        let target = format!("{}.{own_name}", host_of(endpoint));
+        let ports = endpoint.ports.iter();
+        ports.filter_map(move |port| port_record(*port, &target))
+    });
+    Found::Records(selection.take(records))
 }
 
 /// Returns `None` for the number 0, which stands for a port that an endpoint does not have.
@@ -195,7 +230,7 @@ fn port_record(number: u32, target: &str) -> Option<Record> {
 }
 
 /// `HOST.SERVICE` of an endpoint, or `_PROTOCOL.SERVICE`, which has names below it only.
-fn below_service(state: &NetworkState, service: &NetworkService, label: &str, wanted: Wanted) -> Found {
+fn below_service(state: &NetworkState, service: &NetworkService, label: &str, selection: &mut Selection) -> Found {
     if let Some(protocol) = label.strip_prefix('_') {
         let has_port = |port: &&trireme_proto::v1::NetworkServicePort| {
             !port.name.is_empty() && port.protocol.eq_ignore_ascii_case(protocol)
@@ -203,12 +238,18 @@ fn below_service(state: &NetworkState, service: &NetworkService, label: &str, wa
         let found = service.ports.iter().find(has_port);
         return found.map_or(Found::Nothing, |_| exists());
     }
-    let named = ready_endpoints(service).filter(|endpoint| host_of(endpoint) == label);
-    of_endpoints(state, service, &named.collect::<Vec<_>>(), wanted)
+    let named = ready_endpoints(service, 0).filter(|endpoint| host_of(endpoint) == label);
+    of_endpoints(state, service, named, selection)
 }
 
 /// `_PORT._PROTOCOL.SERVICE`.
-fn of_port(state: &NetworkState, service: &NetworkService, port: &str, protocol: &str) -> Found {
+fn of_port(
+    state: &NetworkState,
+    service: &NetworkService,
+    port: &str,
+    protocol: &str,
+    selection: &mut Selection,
+) -> Found {
     let (Some(name), Some(protocol)) = (port.strip_prefix('_'), protocol.strip_prefix('_')) else {
         return Found::Nothing;
     };
@@ -224,36 +265,27 @@ fn of_port(state: &NetworkState, service: &NetworkService, port: &str, protocol:
         let port = u16::try_from(service.ports[index].port).unwrap_or_default();
         return Found::Records(vec![Record::Service { port, target: own_name }]);
     }
-    let records = ready_endpoints(service).filter_map(|endpoint| {
+    let records = ready_endpoints(service, selection.start).filter_map(|endpoint| {
         port_record(
             *endpoint.ports.get(index)?,
             &format!("{}.{own_name}", host_of(endpoint)),
         )
     });
-    found_unless_empty(records.collect())
-}
-
-/// Records without repetitions: several slices can name one address, each with other ports.
-fn distinct(mut records: Vec<Record>) -> Vec<Record> {
-    let mut known = HashSet::new();
-    records.retain(|record| known.insert(record.clone()));
-    records
+    found_unless_empty(selection.take(records))
 }
 
 fn found_unless_empty(records: Vec<Record>) -> Found {
     if records.is_empty() {
         Found::Nothing
     } else {
-        Found::Records(distinct(records))
+        Found::Records(records)
     }
 }
 
-fn addresses<'a>(texts: impl Iterator<Item = &'a String>) -> impl Iterator<Item = Record> {
-    texts.filter_map(|text| text.parse().ok()).map(Record::Address)
-}
-
-fn ready_endpoints(service: &NetworkService) -> impl Iterator<Item = &NetworkEndpoint> {
-    service.endpoints.iter().filter(|endpoint| endpoint.ready)
+/// See [`Selection::start`].
+fn ready_endpoints(service: &NetworkService, start: usize) -> impl Iterator<Item = &NetworkEndpoint> {
+    let (before, after) = service.endpoints.split_at(start % service.endpoints.len().max(1));
+    after.iter().chain(before).filter(|endpoint| endpoint.ready)
 }
 
 /// The host name of an endpoint below its service: its own one, or its address with dashes.
@@ -298,7 +330,7 @@ fn reversed_address(labels: &[String]) -> Option<IpAddr> {
 
 /// Names of a cluster IP, or of the endpoints of headless services with an address. Addresses outside of the cluster's ranges
 /// are known elsewhere.
-fn pointers(state: &NetworkState, address: IpAddr) -> Found {
+fn pointers(state: &NetworkState, address: IpAddr, selection: &mut Selection) -> Found {
     let settings = &state.settings;
     let mut ranges = settings.service_cidrs.iter().chain(&settings.pod_cidrs);
     let is_ours = ranges.any(|range| range.parse().is_ok_and(|range: ipnet::IpNet| range.contains(&address)));
@@ -306,17 +338,17 @@ fn pointers(state: &NetworkState, address: IpAddr) -> Found {
         return Found::Elsewhere;
     }
     let text = address.to_string();
-    let mut records = Vec::new();
-    for service in state.services.values() {
-        if service.cluster_ips.contains(&text) {
-            records.push(Record::Pointer(full_name(state, service)));
-        } else if service.headless {
-            let named = ready_endpoints(service).filter(|endpoint| endpoint.address == text);
-            let names = named.map(|endpoint| format!("{}.{}", host_of(endpoint), full_name(state, service)));
-            records.extend(names.map(Record::Pointer));
+    let room = selection.room;
+    let names = state.services_at(address).flat_map(|service| {
+        let own_name = full_name(state, service);
+        if !service.headless {
+            return vec![own_name];
         }
-    }
-    found_unless_empty(records)
+        let named = ready_endpoints(service, 0).filter(|endpoint| endpoint.address == text);
+        let names = named.map(|endpoint| format!("{}.{own_name}", host_of(endpoint)));
+        names.take(room).collect()
+    });
+    found_unless_empty(selection.take(names.map(Record::Pointer)))
 }
 
 #[cfg(test)]
@@ -345,14 +377,52 @@ mod tests {
     }
 
     #[test]
-    fn many_ports_make_a_limited_number_of_records() {
-        let many = ["10.128.0.5", "10.128.0.6"].map(|address| NetworkEndpoint {
-            ports: (1..=3_000).collect(),
-            ..endpoint(address, "", true)
-        });
-        let (service, endpoints) = (NetworkService::default(), many.each_ref());
-        let found = of_endpoints(&state(), &service, &endpoints, Wanted::Ports);
-        assert!(matches!(found, Found::Records(records) if records.len() == PORT_RECORDS_MAX));
+    fn only_records_that_have_room_are_built() {
+        let mut state = state();
+        for name in ["a", "b", "c", "d"] {
+            let endpoints = ["10.128.0.50", "10.128.0.51", "10.128.0.52", "10.128.0.53", "fd00:1::5"];
+            let service = NetworkService {
+                namespace: "shop".into(),
+                name: name.into(),
+                headless: true,
+                ports: vec![port("http", "TCP", 80)],
+                endpoints: endpoints.map(|address| endpoint(address, "", true)).into(),
+                ..NetworkService::default()
+            };
+            state.set_service(("shop".into(), name.into()), Some(service));
+        }
+        let with_room = |name: &str, wanted, start| {
+            let labels: Vec<String> = name.split('.').map(str::to_owned).collect();
+            let mut selection = Selection { wanted, room: 3, start };
+            match look_up(&state, &labels, &mut selection) {
+                Found::Records(records) => (records, selection.room),
+                other => panic!("{name}: {other:?}"),
+            }
+        };
+        let name = "a.shop.svc.cluster.local";
+        for (name, wanted, count) in [
+            (name, Wanted::Addresses, 3),
+            (name, Wanted::Family { is_ipv6: false }, 3),
+            (name, Wanted::Family { is_ipv6: true }, 1),
+            (name, Wanted::Ports, 3),
+            ("_http._tcp.a.shop.svc.cluster.local", Wanted::Ports, 3),
+            ("50.0.128.10.in-addr.arpa", Wanted::Addresses, 3),
+        ] {
+            let (records, room) = with_room(name, wanted, 0);
+            assert_eq!((records.len(), room), (count, 3 - count), "{name} {wanted:?}");
+        }
+        let (records, _) = with_room(name, Wanted::Addresses, 8);
+        assert_eq!(records[0], Record::Address([10, 128, 0, 53].into()));
+    }
+
+    #[test]
+    fn an_address_loses_its_name_with_its_service() {
+        let mut state = state();
+        for name in ["web", "db"] {
+            state.set_service(("shop".into(), name.into()), None);
+        }
+        assert_eq!(found(&state, "20.0.96.10.in-addr.arpa"), "!");
+        assert!(state.named_addresses.is_empty());
     }
 
     #[test]
@@ -360,7 +430,7 @@ mod tests {
         let state = state();
         let check = |name: &str, expected: &[&str]| {
             let labels: Vec<String> = name.split('.').map(str::to_owned).collect();
-            let Found::Records(records) = look_up(&state, &labels, Wanted::Ports) else {
+            let Found::Records(records) = look_up(&state, &labels, &mut Selection::all(Wanted::Ports)) else {
                 panic!("{name} has no records");
             };
             let found = target_addresses(&state, &labels, &records);
@@ -414,7 +484,7 @@ mod tests {
                 ..service("out")
             },
         ];
-        NetworkState {
+        let mut state = NetworkState {
             revision: 1,
             settings: NetworkSettings {
                 cluster_domain: "cluster.local".into(),
@@ -422,11 +492,12 @@ mod tests {
                 pod_cidrs: vec!["10.128.0.0/10".into()],
                 ..NetworkSettings::default()
             },
-            services: services
-                .map(|service| (("shop".into(), service.name.clone()), service))
-                .into(),
             ..NetworkState::default()
+        };
+        for service in services {
+            state.set_service(("shop".into(), service.name.clone()), Some(service));
         }
+        state
     }
 
     /// The result in short: records with commas, `-` for a name without any, `!` for no such name, `>` before an alias.
@@ -436,7 +507,7 @@ mod tests {
 
     fn found_for(state: &NetworkState, name: &str, wanted: Wanted) -> String {
         let labels: Vec<String> = name.split('.').map(str::to_owned).collect();
-        match look_up(state, &labels, wanted) {
+        match look_up(state, &labels, &mut Selection::all(wanted)) {
             Found::Elsewhere => "elsewhere".into(),
             Found::Unknown => "unknown".into(),
             Found::Nothing => "!".into(),

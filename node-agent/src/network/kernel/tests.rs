@@ -327,23 +327,29 @@ fn check_random_policies(seeds: Range<u64>, world_of: fn(World) -> World, addres
 
 /// Policies know pods by their addresses.
 #[test]
-fn a_pod_sends_from_its_own_address_only() {
+fn forged_source_addresses_are_dropped() {
     let Some(lab) = Lab::new() else { return };
     write_pods(&lab);
     let families: [fn(IpAddr) -> IpAddr; 2] = [|address| address, cases::twin];
     for address_of in families {
         let to = SocketAddr::new(address_of(address(B)), 9);
         let receiver = lab.end(B).run(move || UdpSocket::bind(to).unwrap());
-        let forged = address_of(address(C));
-        lab.end(A).command(&format!("ip address add {forged} dev eth0 nodad"));
-        let own = address_of(address(A));
-        lab.end(A).run(move || {
-            for source in [forged, own] {
-                UdpSocket::bind((source, 0)).unwrap().send_to(b"?", to).unwrap();
-            }
-        });
         receiver.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-        assert_eq!(receiver.recv_from(&mut [0]).unwrap().1.ip(), own);
+        for (sender, victim) in [(A, C), (OUTSIDE, A)] {
+            let (own, forged) = (address_of(address(sender)), address_of(address(victim)));
+            let end = lab.end(sender);
+            let send_from = |source: IpAddr| {
+                end.run(move || UdpSocket::bind((source, 0)).unwrap().send_to(b"?", to).unwrap());
+            };
+            let next_source = || receiver.recv_from(&mut [0]).unwrap().1.ip();
+            // Neighbour discovery has the source address of the packet that causes it, so it must not be the forged one.
+            send_from(own);
+            assert_eq!(next_source(), own, "before forging");
+            end.command(&format!("ip address add {forged} dev eth0 nodad"));
+            send_from(forged);
+            send_from(own);
+            assert_eq!(next_source(), own, "after forging {forged}");
+        }
     }
 }
 

@@ -7,6 +7,7 @@
 
 pub(crate) mod pod_table;
 pub mod policies;
+pub(crate) mod service_room;
 pub(crate) mod service_table;
 pub mod services;
 pub(crate) mod table;

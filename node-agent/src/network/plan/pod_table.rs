@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use super::Protocol;
-use super::policies::{Direction, PolicyChains, References, isolating, peer_set_name, port_set_name};
+use super::policies::{Direction, PolicyChains, References, Usage, isolating, peer_set_name, port_set_name};
 use super::services::Front;
 use super::table::{
     Action, Base, BaseKind, Bytes, BytesBuilder, FRONT, Family, Field, Hook, Match, Rule, SetKind, Table,
@@ -145,12 +145,44 @@ impl PodPlan {
         ports.get(&front).or_else(|| ports.get(&at_any_address(front))).copied()
     }
 
+    fn is_anew(&self, changes: &Changes, pods: &Arc<LocalPods>) -> bool {
+        let concerns_policies = |key: &Key| matches!(key, Key::Policy(..) | Key::Settings);
+        changes.all || !Arc::ptr_eq(&self.pods, pods) || changes.keys.iter().any(concerns_policies)
+    }
+
+    /// Copies the part of the state that [`PodPlan::update`] reads, so that it need not hold the state's lock.
+    pub(crate) fn inputs(&self, state: &NetworkState, changes: &Changes, pods: &Arc<LocalPods>) -> NetworkState {
+        let mut inputs = NetworkState {
+            revision: state.revision,
+            settings: state.settings.clone(),
+            ..NetworkState::default()
+        };
+        if self.is_anew(changes, pods) {
+            let namespaces: BTreeSet<&String> = pods.values().map(|pod| &pod.namespace).collect();
+            for (name, policy) in &state.policies {
+                if namespaces.contains(&name.0) {
+                    inputs.policies.insert(name.clone(), policy.clone());
+                }
+            }
+            if !inputs.policies.is_empty() {
+                inputs.pods.clone_from(&state.pods);
+            }
+            return inputs;
+        }
+        for key in &changes.keys {
+            if let Key::Pod(namespace, name) = key
+                && let Some((name, pod)) = state.pods.get_key_value(&(namespace.clone(), name.clone()))
+            {
+                inputs.pods.insert(name.clone(), pod.clone());
+            }
+        }
+        inputs
+    }
+
     /// Brings the plan to a newer state.
     pub(crate) fn update(&mut self, state: &NetworkState, changes: &Changes, pods: &Arc<LocalPods>) {
-        let has_new_pods = !Arc::ptr_eq(&self.pods, pods);
+        let is_anew = self.is_anew(changes, pods);
         self.pods = Arc::clone(pods);
-        let concerns_policies = |key: &Key| matches!(key, Key::Policy(..) | Key::Settings);
-        let is_anew = changes.all || has_new_pods || changes.keys.iter().any(concerns_policies);
         for family in &mut self.families {
             if is_anew {
                 family.write_host_ports(state, pods);
@@ -285,17 +317,17 @@ impl FamilyPlan {
             key: key.to_vec(),
             map: map.to_owned(),
         };
-        let mut rules = vec![Rule::new([], endpoint_of(&FRONT, "host-ports"))];
-        let mut is_any = vec![Match::ToThisMachine];
-        is_any.extend(dns_addresses(state, family).map(|address| Match::Range {
+        // A pod can name any address as its `hostIP`, also that of another pod or of a machine outside.
+        let mut is_own = vec![Match::ToThisMachine];
+        is_own.extend(dns_addresses(state, family).map(|address| Match::Range {
             field: Field::Destination,
             range: AddressRange::single(address),
             is_negated: true,
         }));
-        rules.push(Rule::new(
-            is_any,
-            endpoint_of(&[Field::Protocol, Field::Port], "host-ports-any"),
-        ));
+        let rules = vec![
+            Rule::new(is_own.clone(), endpoint_of(&FRONT, "host-ports")),
+            Rule::new(is_own, endpoint_of(&[Field::Protocol, Field::Port], "host-ports-any")),
+        ];
         let base = |hook, priority| {
             Some(Base {
                 kind: BaseKind::Nat,
@@ -336,7 +368,7 @@ impl FamilyPlan {
     fn write_policies(&mut self, state: &NetworkState, pods: &LocalPods) -> bool {
         let family = self.table.family;
         let mut references = References::default();
-        let mut rooms: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut usages: BTreeMap<&str, Usage> = BTreeMap::new();
         self.incomplete.clear();
         let mut chains: BTreeMap<String, Vec<Rule>> = BTreeMap::new();
         let mut members: BTreeMap<(Direction, String), BTreeMap<Bytes, Bytes>> = BTreeMap::new();
@@ -353,10 +385,8 @@ impl FamilyPlan {
                 if chains.contains_key(&name) {
                     continue;
                 }
-                let room = rooms
-                    .entry(pod.namespace.as_str())
-                    .or_insert(crate::limits::POLICY_RULES_PER_NAMESPACE_MAX);
-                let written = PolicyChains::new(&policies, (pod, direction, family), &name, room);
+                let usage = usages.entry(pod.namespace.as_str()).or_default();
+                let written = PolicyChains::new(&policies, (pod, direction, family), &name, usage);
                 self.incomplete.extend(written.incomplete);
                 references.peer_sets.extend(written.references.peer_sets);
                 references.ports.extend(written.references.ports);
@@ -402,7 +432,9 @@ impl FamilyPlan {
         self.chains = chains.into_keys().collect();
         for name in self.sets.difference(&sets) {
             self.table.remove_set(name);
-            self.counts.retain(|(set, _), _| set != name);
+        }
+        if !self.sets.is_subset(&sets) {
+            self.counts.retain(|(set, _), _| sets.contains(set));
         }
         self.sets = sets;
         if self.references != references {

@@ -1,6 +1,6 @@
 //! Decides which network policies isolate a pod, and writes their rules as chains.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use trireme_proto::selector::LabelSelector;
@@ -9,7 +9,8 @@ use trireme_proto::v1::{NetworkAddressBlock, NetworkPod, NetworkPolicyPort, Netw
 use super::Protocol;
 use super::services::Front;
 use super::table::{Action, Bytes, BytesBuilder, FRONT, Family, Field, Match, Rule};
-use crate::network::local::LocalPod;
+use crate::limits;
+use crate::network::local::{LocalPod, LocalPort};
 use crate::network::range::AddressRange;
 use crate::network::state::NetworkState;
 
@@ -134,13 +135,42 @@ pub(crate) struct PolicyChains {
     pub(crate) incomplete: BTreeSet<String>,
 }
 
+/// The ports of a pod by name. Several containers can have a port of one name.
+type NamedPorts<'a> = BTreeMap<&'a str, Vec<&'a LocalPort>>;
+
+/// The kernel's rules and sets that the policies of one namespace take.
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
+    rules: usize,
+    sets: BTreeSet<String>,
+}
+
+impl Usage {
+    /// Counts a rule of a policy; returns false if it does not fit.
+    fn admit(&mut self, rule: &NetworkPolicyRule, named: &NamedPorts<'_>, direction: Direction) -> bool {
+        let rules = self.rules.saturating_add(size_of_rule(rule, named));
+        if rules > limits::POLICY_RULES_PER_NAMESPACE_MAX {
+            return false;
+        }
+        let ports = rule
+            .ports
+            .iter()
+            .filter(|port| direction == Direction::Egress && !port.name.is_empty());
+        let of_ports = ports.filter_map(|port| Some(port_set_name(Protocol::parse(&port.protocol)?, &port.name)));
+        let sets = rule.peer_sets.iter().copied().map(peer_set_name).chain(of_ports);
+        let new: BTreeSet<String> = sets.filter(|set| !self.sets.contains(set)).collect();
+        if self.sets.len() + new.len() > limits::POLICY_SETS_PER_NAMESPACE_MAX {
+            return false;
+        }
+        self.rules = rules;
+        self.sets.extend(new);
+        true
+    }
+}
+
 /// Returns the number of the kernel's rules that a rule of a policy takes at most.
-fn size_of_rule(rule: &NetworkPolicyRule, pod: &LocalPod) -> usize {
-    // Several containers can have a port of one name.
-    let numbers = |port: &NetworkPolicyPort| match port.name.as_str() {
-        "" => 1,
-        name => pod.ports.iter().filter(|own| own.name == name).count().max(1),
-    };
+fn size_of_rule(rule: &NetworkPolicyRule, named: &NamedPorts<'_>) -> usize {
+    let numbers = |port: &NetworkPolicyPort| named.get(port.name.as_str()).map_or(1, Vec::len);
     let ports: usize = rule.ports.iter().map(numbers).sum();
     let peers = rule.peer_sets.len() + rule.blocks.len();
     let excepting = rule.blocks.iter().filter(|block| !block.except.is_empty());
@@ -151,29 +181,36 @@ fn size_of_rule(rule: &NetworkPolicyRule, pod: &LocalPod) -> usize {
 impl PolicyChains {
     /// The chains for a pod that these policies isolate in a direction. `name` starts the names of further chains.
     ///
-    /// `room` is the number of the kernel's rules that the pod's namespace has left. Each peer takes one for each port, so a single
+    /// `usage` is that of the pod's namespace. Each peer takes one of the kernel's rules for each port, so a single
     /// policy could use up the node's memory.
     pub(crate) fn new(
         policies: &[&NetworkPolicyRules],
         (pod, direction, family): (&LocalPod, Direction, Family),
         name: &str,
-        room: &mut usize,
+        usage: &mut Usage,
     ) -> Self {
+        let mut named = NamedPorts::new();
+        for port in pod.ports.iter().filter(|port| !port.name.is_empty()) {
+            named.entry(port.name.as_str()).or_default().push(port);
+        }
         let mut chains = Self::default();
         for policy in policies {
             let rules = match direction {
                 Direction::Ingress => &policy.ingress,
                 Direction::Egress => &policy.egress,
             };
+            let mut is_complete = true;
             for rule in rules {
-                let Some(left) = room.checked_sub(size_of_rule(rule, pod)) else {
-                    chains
-                        .incomplete
-                        .insert(format!("{}/{}", policy.namespace, policy.name));
-                    continue;
-                };
-                *room = left;
-                chains.allow(policy, rule, (pod, direction, family), name);
+                if usage.admit(rule, &named, direction) {
+                    chains.allow(policy, rule, (&named, direction, family), name);
+                } else {
+                    is_complete = false;
+                }
+            }
+            if !is_complete {
+                chains
+                    .incomplete
+                    .insert(format!("{}/{}", policy.namespace, policy.name));
             }
         }
         chains.rules.push(Rule::new([], Action::Drop));
@@ -184,10 +221,10 @@ impl PolicyChains {
         &mut self,
         policy: &NetworkPolicyRules,
         rule: &NetworkPolicyRule,
-        (pod, direction, family): (&LocalPod, Direction, Family),
+        (named, direction, family): (&NamedPorts<'_>, Direction, Family),
         name: &str,
     ) {
-        let ports = self.ports(&rule.ports, pod, direction);
+        let ports = self.ports(&rule.ports, named, direction);
         let comment = format!("{}/{}", policy.namespace, policy.name);
         let accept = |peer: &[Match]| {
             let rules = ports.iter().map(|port| {
@@ -234,7 +271,7 @@ impl PolicyChains {
     }
 
     /// The conditions for ports, any of which suffices. Without any nothing is allowed.
-    fn ports(&mut self, ports: &[NetworkPolicyPort], pod: &LocalPod, direction: Direction) -> Vec<Vec<Match>> {
+    fn ports(&mut self, ports: &[NetworkPolicyPort], named: &NamedPorts<'_>, direction: Direction) -> Vec<Vec<Match>> {
         if ports.is_empty() {
             return vec![Vec::new()];
         }
@@ -248,10 +285,8 @@ impl PolicyChains {
             if !port.name.is_empty() {
                 match direction {
                     Direction::Ingress => {
-                        let own = pod
-                            .ports
-                            .iter()
-                            .filter(|own| own.name == port.name && Protocol::parse(&own.protocol) == Some(protocol));
+                        let own = named.get(port.name.as_str()).into_iter().flatten();
+                        let own = own.filter(|own| Protocol::parse(&own.protocol) == Some(protocol));
                         conditions.extend(own.map(|own| {
                             let number = own.container_port;
                             vec![Match::Protocol(protocol), Match::Ports(number, number)]

@@ -359,6 +359,8 @@ fn host_ports_answer_at_this_machines_addresses_only() {
     let pods = [
         ("a".to_owned(), with_port(A, 443, None)),
         ("b".to_owned(), with_port(B, 444, Some("127.0.0.1"))),
+        ("c".to_owned(), with_port(A, 445, Some(C))),
+        ("d".to_owned(), with_port(A, 53, Some("10.96.0.10"))),
     ];
     let mut plan = PodPlan::new("node");
     plan.update(&state([]), &all_changes(), &Arc::new(pods.into()));
@@ -385,7 +387,7 @@ fn host_ports_answer_at_this_machines_addresses_only() {
     assert_eq!(call(OUTSIDE, node, 443), reaches(A, false));
     assert_eq!(call("127.0.0.1", "127.0.0.1", 443), reaches(A, true));
     assert_eq!(call("127.0.0.1", "127.0.0.1", 444), reaches(B, true));
-    for (to, port) in [("10.96.0.1", 443), (dns, 443), (node, 444)] {
+    for (to, port) in [("10.96.0.1", 443), (dns, 443), (node, 444), (C, 445), (dns, 53)] {
         assert_eq!(call(node, to, port), (address(to), port, false), "not a host port");
     }
 }
@@ -489,4 +491,38 @@ fn a_rule_that_takes_too_much_room_allows_nothing_and_harms_no_other() {
     assert!(!plan_allows(&plan, C, A, Protocol::Tcp, 100));
     assert!(plan_allows(&plan, C, A, Protocol::Tcp, 200));
     assert_eq!(Vec::from_iter(plan.incomplete_policies()), ["default/large"]);
+}
+
+#[test]
+fn the_policies_of_a_namespace_take_a_limited_number_of_sets() {
+    let most = u64::try_from(crate::limits::POLICY_SETS_PER_NAMESPACE_MAX).unwrap();
+    for (peers, incomplete) in [(most, 0), (most + 1, 1)] {
+        let policy = NetworkPolicyRules {
+            namespace: "default".into(),
+            name: "large".into(),
+            isolates_ingress: true,
+            ingress: vec![NetworkPolicyRule {
+                peer_sets: (1..=peers).collect(),
+                ..NetworkPolicyRule::default()
+            }],
+            ..NetworkPolicyRules::default()
+        };
+        let mut world = World::new(0);
+        world.state.policies = [(("default".to_owned(), "large".to_owned()), policy)].into();
+        let mut plan = PodPlan::new("test");
+        plan.update(&world.state, &all_changes(), &world.pods);
+        assert_eq!(plan.incomplete_policies().len(), incomplete);
+    }
+}
+
+#[test]
+fn the_inputs_of_a_plan_yield_the_same_tables_as_the_whole_state() {
+    let (mut whole, mut part) = (PodPlan::new("test"), PodPlan::new("test"));
+    for seed in 0..30 {
+        let world = World::new(seed);
+        whole.update(&world.state, &all_changes(), &world.pods);
+        let inputs = part.inputs(&world.state, &all_changes(), &world.pods);
+        part.update(&inputs, &all_changes(), &world.pods);
+        assert!(whole.tables().eq(part.tables()), "seed {seed}");
+    }
 }

@@ -182,6 +182,15 @@ impl ServicePlan {
         std::mem::take(&mut self.changed_udp).into_iter().map(serving).collect()
     }
 
+    /// True if the changes alter the fronts of every service, as new addresses of this machine do.
+    pub(crate) fn needs_all(&self, state: &NetworkState, changes: &Changes, machine: &BTreeSet<IpAddr>) -> bool {
+        changes
+            .keys
+            .iter()
+            .any(|key| matches!(key, Key::Settings | Key::Node(_)))
+            && (self.settings != state.settings || self.local != LocalNodes::find(&state.nodes, &self.node, machine))
+    }
+
     /// Brings the plan to a newer state. `machine` holds the addresses of this machine.
     pub(crate) fn update(&mut self, state: &NetworkState, changes: &Changes, machine: &BTreeSet<IpAddr>) {
         let concerns_all = |key: &Key| matches!(key, Key::Settings | Key::Node(_));

@@ -201,6 +201,18 @@ pub(crate) fn dns_fronts(
     fronts
 }
 
+/// Rounds a timeout of session affinity up to one of 256 values. Each value takes a chain that stays, and a rule that every new
+/// connection passes.
+fn round_affinity(seconds: u32) -> u32 {
+    let step_seconds = match seconds {
+        0..=60 => 1,
+        61..=600 => 10,
+        601..=3_600 => 60,
+        _ => 900,
+    };
+    seconds.div_ceil(step_seconds).saturating_mul(step_seconds)
+}
+
 fn fronts_of_port(
     service: &NetworkService,
     local: &LocalNodes,
@@ -219,7 +231,7 @@ fn fronts_of_port(
             let mut target = Target {
                 is_external,
                 is_served: !choice.everywhere.is_empty(),
-                affinity_seconds: service.affinity_seconds,
+                affinity_seconds: round_affinity(service.affinity_seconds),
                 clients: clients.to_vec(),
                 ..Target::default()
             };
@@ -338,4 +350,12 @@ fn hints<'a>(
             true
         }
     }
+}
+
+#[cfg(test)]
+#[test]
+fn timeouts_of_affinity_have_few_values() {
+    let values: BTreeSet<u32> = (1..=86_400).map(round_affinity).collect();
+    assert_eq!(values.len(), 256);
+    assert_eq!([0, 10, 125, 10_800].map(round_affinity), [0, 10, 130, 10_800]);
 }
