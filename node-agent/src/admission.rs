@@ -78,8 +78,9 @@ pub(crate) fn refusal(
         let why = "node(s) didn't match Pod's node affinity/selector";
         return Some(predicate("NodeAffinity", why));
     }
-    let taken: Vec<&ContainerPort> = others.iter().flat_map(|other| host_ports(spec_of(other))).collect();
-    if host_ports(spec).any(|port| taken.iter().any(|other| collide(port, other))) {
+    let wanted: BTreeSet<HostPort<'_>> = host_ports(spec).collect();
+    let mut taken = others.iter().flat_map(|other| host_ports(spec_of(other)));
+    if !wanted.is_empty() && taken.any(|port| collides(port, &wanted)) {
         let why = "node(s) didn't have free ports for the requested pod ports";
         return Some(predicate("NodePorts", why));
     }
@@ -209,20 +210,34 @@ fn fulfils(requirement: &NodeSelectorRequirement, labels: &BTreeMap<String, Stri
     }
 }
 
-fn host_ports(spec: &PodSpec) -> impl Iterator<Item = &ContainerPort> {
-    lasting_containers(spec)
-        .flat_map(|container| &container.ports)
-        .filter(|port| port.host_port > 0)
+/// Number, protocol and address of a port of the host. An empty address stands for all.
+type HostPort<'a> = (i32, &'a str, &'a str);
+
+fn host_ports(spec: &PodSpec) -> impl Iterator<Item = HostPort<'_>> {
+    let ports = lasting_containers(spec).flat_map(|container| &container.ports);
+    ports.filter(|port| port.host_port > 0).map(host_port)
 }
 
-fn collide(one: &ContainerPort, other: &ContainerPort) -> bool {
-    let protocol = |port: &ContainerPort| match port.protocol.as_str() {
-        "" => "TCP".to_owned(),
-        protocol => protocol.to_owned(),
+fn host_port(port: &ContainerPort) -> HostPort<'_> {
+    let protocol = match port.protocol.as_str() {
+        "" => "TCP",
+        protocol => protocol,
     };
-    let is_any = |port: &ContainerPort| matches!(port.host_ip.as_str(), "" | "0.0.0.0" | "::");
-    let same_address = is_any(one) || is_any(other) || one.host_ip == other.host_ip;
-    one.host_port == other.host_port && protocol(one) == protocol(other) && same_address
+    let address = match port.host_ip.as_str() {
+        "0.0.0.0" | "::" => "",
+        address => address,
+    };
+    (port.host_port, protocol, address)
+}
+
+fn collides<'a>(port: HostPort<'a>, others: &BTreeSet<HostPort<'a>>) -> bool {
+    let (number, protocol, address) = port;
+    let everywhere: HostPort<'a> = (number, protocol, "");
+    if address.is_empty() {
+        let next = others.range(everywhere..).next();
+        return next.is_some_and(|other| (other.0, other.1) == (number, protocol));
+    }
+    others.contains(&port) || others.contains(&everywhere)
 }
 
 #[cfg(test)]
@@ -415,6 +430,9 @@ mod tests {
         ] {
             assert_eq!(reason(&pod, &[&other], &[]), expected);
         }
+        let everywhere = with_port(80, "0.0.0.0", "");
+        assert_eq!(reason(&other, &[&everywhere], &[]), "NodePorts");
+        assert_eq!(reason(&with_port(81, "", ""), &[&everywhere], &[]), "");
         // The scheduler does not count the ports of an init container either.
         let ports = spec_of(&other).containers.clone();
         let initializing = changed(|spec| spec.init_containers.clone_from(&ports));

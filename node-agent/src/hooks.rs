@@ -1,7 +1,6 @@
 //! Runs one lifecycle hook of a container: a command, an HTTP request, or a sleep.
 
 use crate::limits;
-use crate::pod::containers::may_run;
 use crate::prober::{http, judge_command};
 use crate::runtime::Runtime;
 use std::net::IpAddr;
@@ -42,14 +41,7 @@ pub(crate) async fn run(
 async fn ended(runtime: &dyn Runtime, container_id: &str) {
     loop {
         tokio::time::sleep(limits::RELIST_PERIOD).await;
-        let Ok(inventory) = runtime.inventory().await else {
-            continue;
-        };
-        if !inventory
-            .containers
-            .iter()
-            .any(|info| info.id == container_id && may_run(info))
-        {
+        if matches!(runtime.has_ended(container_id).await, Ok(true)) {
             return;
         }
     }

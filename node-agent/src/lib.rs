@@ -61,3 +61,8 @@ pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     }
     line
 }
+
+/// Returns the beginning of a message, with at most `max_bytes`.
+pub(crate) fn shortened(message: &str, max_bytes: usize) -> String {
+    message[..message.floor_char_boundary(max_bytes)].to_owned()
+}

@@ -135,7 +135,10 @@ pub(crate) struct OrderFailure {
     pub(crate) message: String,
 }
 
-fn failure(reason: &'static str, message: String) -> OrderFailure {
+fn failure(reason: &'static str, mut message: String) -> OrderFailure {
+    if message.len() > limits::MESSAGE_MAX_BYTES {
+        message = crate::shortened(&message, limits::MESSAGE_MAX_BYTES);
+    }
     OrderFailure { reason, message }
 }
 
@@ -174,7 +177,10 @@ impl OperationContext {
     }
 
     async fn execute(&self, order: Order) -> OrderOutcome {
-        let permit = self.permits.for_operation(order.operation.as_ref()).await;
+        let permit = self
+            .permits
+            .for_operation(&order.identity.namespace, order.operation.as_ref())
+            .await;
         let saved = self.save(order.journal.clone(), order.turn.clone()).await;
         let journal_saved = saved.is_ok();
         let result = match (saved, order.operation.clone()) {
@@ -325,7 +331,10 @@ impl OperationContext {
     async fn remove_data(&self, pod: PodIdentity, permit: Permit) -> Result<(), OrderFailure> {
         let failed = |what: &str, error: std::io::Error| failure("RemoveDataError", format!("{what}: {error}"));
         self.release_volumes(&pod.uid, permit).await?;
-        let _permit = self.permits.for_operation(Some(&Operation::RemoveData)).await;
+        let _permit = self
+            .permits
+            .for_operation(&pod.namespace, Some(&Operation::RemoveData))
+            .await;
         if let Some(groups) = &self.groups {
             let removed = groups.remove(&pod.uid).await;
             removed.map_err(|error| failed("cannot remove the pod's control group", error))?;
@@ -399,7 +408,10 @@ impl OperationContext {
 
     async fn prepare_volumes(&self, order: Order, permit: Permit) -> Result<(), OrderFailure> {
         self.mount_volumes(&order, permit).await?;
-        let _permit = self.permits.for_operation(Some(&Operation::PrepareVolumes)).await;
+        let _permit = self
+            .permits
+            .for_operation(&order.identity.namespace, Some(&Operation::PrepareVolumes))
+            .await;
         self.mount_images(&order).await?;
         let (layout, node) = (self.layout.clone(), Arc::clone(&self.node));
         let tokens = match &order.pod {

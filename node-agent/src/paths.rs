@@ -167,12 +167,17 @@ impl Layout {
         self.root.join("containerd")
     }
 
+    /// Directories of all pods.
+    pub(crate) fn pods(&self) -> PathBuf {
+        self.root.join("pods")
+    }
+
     /// A pod's volumes and other files.
     ///
     /// # Errors
     /// Fails if the uid is not a plain file name.
     pub(crate) fn pod(&self, uid: &str) -> Result<PathBuf, UnsafePath> {
-        join_component(&self.root.join("pods"), uid)
+        join_component(&self.pods(), uid)
     }
 }
 

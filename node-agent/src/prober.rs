@@ -9,7 +9,7 @@ pub(crate) mod tls;
 mod url;
 
 use crate::limits;
-use crate::pod::env::{ConfigProblem, expand_all};
+use crate::pod::env::{Budget, ConfigProblem, expand_all};
 use crate::pod::probe::timeout;
 use crate::runtime::{ExecOutcome, Runtime, RuntimeError};
 use std::collections::BTreeMap;
@@ -90,7 +90,7 @@ fn expanded(container: &Container, command: &[String]) -> Result<Vec<String>, Co
     let known: BTreeMap<String, String> = variables
         .map(|variable| (variable.name.clone(), variable.value.clone()))
         .collect();
-    expand_all(command, &known)
+    expand_all(command, &known, &mut Budget::of_words())
 }
 
 /// Runs the command of a probe. While the runtime restarts, it runs none, and containers must not end for that.

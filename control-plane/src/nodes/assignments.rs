@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use prost::Message as _;
 use trireme_logic::{
     facts::{
         configuration::{ConfigurationKind, references_of},
@@ -16,12 +17,14 @@ use trireme_logic::{
     world::{World, attached_volume},
 };
 use trireme_proto::{
+    WITHHELD_ANNOTATION,
     api::{
         certificates::v1beta1::ClusterTrustBundle,
         core::v1::{
             ClusterTrustBundleProjection, ConfigMap, CsiPersistentVolumeSource, Node, PersistentVolume,
             PersistentVolumeClaim, Pod, Secret,
         },
+        meta::v1::ObjectMeta,
         node::v1::RuntimeClass,
         resource::v1::ResourceClaim,
         storage::v1::{CsiDriver, VolumeAttachment},
@@ -29,6 +32,8 @@ use trireme_proto::{
     trust_bundles::selects,
     v1::{AssignedKind, AssignedObject, AssignedRef, AssignmentsMessage},
 };
+
+use crate::limits::{ASSIGNED_CONFIGURATION_BYTES, ASSIGNED_KEY_BYTES};
 
 /// The objects that a node should have at one revision.
 #[derive(Default)]
@@ -156,7 +161,26 @@ impl AssignmentSet {
         for volume in world.volumes_to_remove(node) {
             set.add_volume(world, AssignedKind::RemovedVolume, volume);
         }
+        set.withhold_beyond(ASSIGNED_CONFIGURATION_BYTES);
         set
+    }
+
+    /// Empties the ConfigMaps and Secrets of each namespace beyond `bytes_max`. Left out, they would count as deleted, and pods
+    /// would start without optional ones.
+    fn withhold_beyond(&mut self, bytes_max: usize) {
+        let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
+        for ((kind, key), object) in &mut self.objects {
+            if !matches!(kind, AssignedKind::ConfigMap | AssignedKind::Secret) {
+                continue;
+            }
+            let size = sizes.entry(key.namespace.as_str()).or_default();
+            if *size <= bytes_max {
+                *size += configuration_bytes(&**object);
+            }
+            if *size > bytes_max {
+                *object = withheld(*kind, key, bytes_max);
+            }
+        }
     }
 
     fn add_volume(&mut self, world: &World, kind: AssignedKind, volume: &PersistentVolume) {
@@ -251,6 +275,42 @@ impl AssignmentSet {
     }
 }
 
+/// Returns the memory that a ConfigMap or Secret takes on a node, roughly.
+fn configuration_bytes(object: &dyn Object) -> usize {
+    let any = object.as_any();
+    let (bytes, keys) = match (any.downcast_ref::<ConfigMap>(), any.downcast_ref::<Secret>()) {
+        (Some(map), _) => (map.encoded_len(), map.data.len() + map.binary_data.len()),
+        (None, Some(secret)) => (secret.encoded_len(), secret.data.len()),
+        (None, None) => (0, 0),
+    };
+    let meta = object.metadata();
+    bytes + (keys + meta.labels.len() + meta.annotations.len()) * ASSIGNED_KEY_BYTES
+}
+
+/// Returns the substitute for a ConfigMap or Secret. It has no version, so the node gets the object again once that fits.
+fn withheld(kind: AssignedKind, key: &ObjectKey, bytes_max: usize) -> Arc<dyn Object> {
+    let reason = format!(
+        "the ConfigMaps and Secrets that the namespace's pods on this node name are larger than {} MiB together",
+        bytes_max >> 20
+    );
+    let metadata = Some(ObjectMeta {
+        namespace: key.namespace.clone(),
+        name: key.name.clone(),
+        annotations: BTreeMap::from([(WITHHELD_ANNOTATION.to_owned(), reason)]),
+        ..ObjectMeta::default()
+    });
+    if kind == AssignedKind::Secret {
+        return Arc::new(Secret {
+            metadata,
+            ..Secret::default()
+        });
+    }
+    Arc::new(ConfigMap {
+        metadata,
+        ..ConfigMap::default()
+    })
+}
+
 /// Returns what the pod's volumes select of trust bundles.
 fn trust_sources(pod: &Pod) -> impl Iterator<Item = &ClusterTrustBundleProjection> {
     let volumes = pod.spec.iter().flat_map(|spec| &spec.volumes);
@@ -272,10 +332,7 @@ mod tests {
         facts::storage::{BIND_COMPLETED, LOCAL_VOLUME_DIRECTORY, LOCAL_VOLUME_NODE},
         world::Mutation,
     };
-    use trireme_proto::{
-        api::{core::v1::PodSpec, meta::v1::ObjectMeta},
-        json::decode_value,
-    };
+    use trireme_proto::{api::core::v1::PodSpec, json::decode_value};
 
     use super::*;
 
@@ -477,5 +534,30 @@ mod tests {
         assert_eq!(told(&mut set, set_of("b", "3")), Some((uids(&["b"]), uids(&["a"]))));
         let nothing = AssignmentSet::default();
         assert_eq!(told(&mut set, nothing), Some((uids(&[]), uids(&["b"]))));
+    }
+
+    #[test]
+    fn configuration_beyond_the_share_of_a_namespace_is_withheld() {
+        let within = |bytes_max: usize| {
+            let mut set = AssignmentSet::default();
+            for (namespace, name) in [("large", "a"), ("large", "b"), ("small", "c")] {
+                let map: Arc<dyn Object> = Arc::new(decoded::<ConfigMap>(&json!({
+                    "metadata": {"namespace": namespace, "name": name, "uid": name, "resourceVersion": "1"},
+                    "data": {"key": "v".repeat(1_000)},
+                })));
+                set.objects
+                    .insert((AssignedKind::ConfigMap, ObjectKey::new(namespace, name)), map);
+            }
+            set.withhold_beyond(bytes_max);
+            set
+        };
+        let mut set = within(2_000);
+        let marks = set
+            .objects
+            .values()
+            .map(|object| object.metadata().annotations.contains_key(WITHHELD_ANNOTATION));
+        assert_eq!(marks.collect::<Vec<_>>(), [false, true, false]);
+        assert_eq!(told(&mut set, within(2_000)), None);
+        assert_eq!(told(&mut set, within(4_000)), Some((vec!["b".to_owned()], Vec::new())));
     }
 }

@@ -366,7 +366,7 @@ fn open_data_directory(config: &AgentConfig, layout: &Layout) -> Result<Flock<st
     };
     // Other users need to reach volumes below this directory, but must not list it.
     make_private_directory(layout.root()).map_err(unusable)?;
-    for directory in [layout.root().to_owned(), layout.root().join("pods"), layout.volumes()] {
+    for directory in [layout.root().to_owned(), layout.pods(), layout.volumes()] {
         make_private_directory(&directory).map_err(unusable)?;
         let passable = std::os::unix::fs::PermissionsExt::from_mode(0o711);
         std::fs::set_permissions(&directory, passable).map_err(unusable)?;

@@ -15,6 +15,7 @@ use crate::time::{Now, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::net::IpAddr;
+use std::sync::Arc;
 use tokio::task::AbortHandle;
 use trireme_proto::api::core::v1::{Container, Pod, PodStatus};
 
@@ -49,6 +50,8 @@ pub(in crate::agent) struct PodState {
     pub(in crate::agent) reported: Option<(PodStatus, bool)>,
     /// Uid of the mirror pod that shows this static pod.
     pub(in crate::agent) mirror: Option<String>,
+    /// The object's containers with probes, by name. Each round of the event loop reads them, and they can be large.
+    probed: BTreeMap<String, Arc<Container>>,
     /// Containers whose stop has started.
     ending: BTreeSet<String>,
     /// The volumes are being prepared, but something that they show has changed since.
@@ -108,6 +111,14 @@ impl PodState {
             self.observed.resize_refused = None;
         }
         self.wants = is_other.then_some(wants);
+        let has_probe = |container: &&Container| {
+            container.liveness_probe.is_some()
+                || container.readiness_probe.is_some()
+                || container.startup_probe.is_some()
+        };
+        let probed = spec.containers.iter().chain(&spec.init_containers).filter(has_probe);
+        let probed = probed.map(|container| (container.name.clone(), Arc::new(container.clone())));
+        self.probed = probed.collect();
         let have_changed = self
             .pod
             .as_ref()
@@ -460,18 +471,10 @@ impl PodState {
     }
 
     /// Returns the running containers with probes: id, start time and object.
-    pub(in crate::agent) fn probed_containers(&self, now: Now) -> Vec<(String, Tick, Container)> {
-        let Some(pod) = self.pod.as_ref().filter(|_| self.is_assigned) else {
+    pub(in crate::agent) fn probed_containers(&self, now: Now) -> Vec<(String, Tick, Arc<Container>)> {
+        if !self.is_assigned {
             return Vec::new();
-        };
-        let spec = spec_of(pod);
-        let has_probe = |container: &&Container| {
-            container.liveness_probe.is_some()
-                || container.readiness_probe.is_some()
-                || container.startup_probe.is_some()
-        };
-        let probed = spec.containers.iter().chain(&spec.init_containers).filter(has_probe);
-        let probed: BTreeMap<&str, &Container> = probed.map(|container| (container.name.as_str(), container)).collect();
+        }
         let running = self
             .observed
             .containers
@@ -479,8 +482,8 @@ impl PodState {
             .filter(|container| container.state == ContainerState::Running);
         running
             .filter_map(|info| {
-                let container = *probed.get(info.name.as_str())?;
-                Some((info.id.clone(), self.started_at(info, now), container.clone()))
+                let container = self.probed.get(&info.name)?;
+                Some((info.id.clone(), self.started_at(info, now), Arc::clone(container)))
             })
             .collect()
     }
@@ -521,7 +524,7 @@ mod tests {
     fn adopted(container: &Container, id: &str) -> PodState {
         let mut state = PodState::new(PodIdentity::default());
         state.is_assigned = true;
-        state.pod = Some(Pod {
+        state.take_object(Pod {
             spec: Some(PodSpec {
                 containers: vec![container.clone()],
                 ..PodSpec::default()

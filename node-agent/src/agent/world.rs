@@ -73,12 +73,12 @@ impl World {
         for map in change.config_maps {
             let key = key(map.metadata.as_ref());
             touched.namespaces.insert(key.0.clone());
-            references.config_maps.insert(key, map);
+            references.config_maps.insert(key, Arc::new(map));
         }
         for secret in change.secrets {
             let key = key(secret.metadata.as_ref());
             touched.namespaces.insert(key.0.clone());
-            references.secrets.insert(key, secret);
+            references.secrets.insert(key, Arc::new(secret));
         }
         for volume in change.volumes {
             touched.namespaces.insert(claim_namespace(&volume));

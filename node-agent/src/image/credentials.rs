@@ -68,8 +68,6 @@ impl Keyring {
             let credentials = entry.credentials().ok_or(UnusableSecret)?;
             self.entries.push((key_of(&location), credentials));
         }
-        // Try the most specific path of a registry first.
-        self.entries.sort_by(|left, right| right.0.cmp(&left.0));
         Ok(())
     }
 
@@ -78,8 +76,10 @@ impl Keyring {
         let Ok(name) = normalise(image) else { return Vec::new() };
         let repository = repository_of(&name);
         let matching = |is_wanted: &dyn Fn(&str) -> bool| -> Vec<&RegistryCredentials> {
-            let entries = self.entries.iter().filter(|(key, _)| is_wanted(key));
-            entries.map(|(_, credentials)| credentials).collect()
+            let mut entries: Vec<_> = self.entries.iter().filter(|(key, _)| is_wanted(key)).collect();
+            // Try the most specific path of a registry first.
+            entries.sort_by(|left, right| right.0.cmp(&left.0));
+            entries.into_iter().map(|(_, credentials)| credentials).collect()
         };
         let found = matching(&|key| matches(key, repository));
         let host = repository.split('/').next().unwrap_or_default();

@@ -3,9 +3,10 @@
 
 use crate::limits;
 use crate::pod::Operation;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Held while an operation runs. It counts for a limited time only, so that an operation that hangs does not hold up those of other
@@ -17,23 +18,57 @@ pub(crate) struct Permit(#[expect(dead_code, reason = "it ends when it is droppe
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProbeQueue(Arc<Mutex<()>>);
 
+/// A limit for each namespace, and a higher one for all together. So operations of one namespace that hang leave room for others.
+#[derive(Clone, Debug)]
+struct SharedLimit {
+    per_namespace: usize,
+    namespaces: Arc<Mutex<BTreeMap<String, Weak<Semaphore>>>>,
+    all: Arc<Semaphore>,
+}
+
+impl SharedLimit {
+    fn new(per_namespace: usize) -> Self {
+        Self {
+            per_namespace,
+            namespaces: Arc::default(),
+            all: Arc::new(Semaphore::new(per_namespace + limits::PERMITS_FOR_OTHERS)),
+        }
+    }
+
+    async fn of_namespace(&self, namespace: &str) -> Arc<Semaphore> {
+        let mut namespaces = self.namespaces.lock().await;
+        if let Some(known) = namespaces.get(namespace).and_then(Weak::upgrade) {
+            return known;
+        }
+        namespaces.retain(|_, semaphore| semaphore.strong_count() > 0);
+        let fresh = Arc::new(Semaphore::new(self.per_namespace));
+        namespaces.insert(namespace.to_owned(), Arc::downgrade(&fresh));
+        fresh
+    }
+
+    async fn take(&self, namespace: &str, period: Duration) -> Permit {
+        let own = self.of_namespace(namespace).await.acquire_owned().await;
+        take(&self.all, own.ok(), period).await
+    }
+}
+
 /// The limits. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Permits {
     /// Creation of sandboxes, volumes and containers.
-    starts: Arc<Semaphore>,
+    starts: SharedLimit,
     /// Removals. The runtime can take long to remove a broken sandbox.
-    removals: Arc<Semaphore>,
-    pulls: Arc<Semaphore>,
+    removals: SharedLimit,
+    pulls: SharedLimit,
     probes: Arc<Semaphore>,
 }
 
 impl Default for Permits {
     fn default() -> Self {
         Self {
-            starts: Arc::new(Semaphore::new(limits::OPERATIONS_IN_PARALLEL_MAX)),
-            removals: Arc::new(Semaphore::new(limits::REMOVALS_IN_PARALLEL_MAX)),
-            pulls: Arc::new(Semaphore::new(limits::PULLS_IN_PARALLEL_MAX)),
+            starts: SharedLimit::new(limits::OPERATIONS_IN_PARALLEL_MAX),
+            removals: SharedLimit::new(limits::REMOVALS_IN_PARALLEL_MAX),
+            pulls: SharedLimit::new(limits::PULLS_IN_PARALLEL_MAX),
             probes: Arc::new(Semaphore::new(limits::PROBES_IN_PARALLEL_MAX)),
         }
     }
@@ -41,35 +76,36 @@ impl Default for Permits {
 
 impl Permits {
     /// Waits until the operation may start.
-    pub(super) async fn for_operation(&self, operation: Option<&Operation>) -> Permit {
-        let semaphore = match operation {
+    pub(super) async fn for_operation(&self, namespace: &str, operation: Option<&Operation>) -> Permit {
+        let limit = match operation {
             // Stops mostly wait and must start at once. An existing image needs no pull and no permit.
             Some(Operation::StopContainers { .. } | Operation::EnsureImage { .. }) => return Permit(None),
             Some(operation) if operation.is_ending() => &self.removals,
             Some(_) | None => &self.starts,
         };
-        take(semaphore, limits::OPERATION_PERMIT_PERIOD).await
+        limit.take(namespace, limits::OPERATION_PERMIT_PERIOD).await
     }
 
     /// Waits until an image may be pulled.
-    pub(super) async fn for_pull(&self) -> Permit {
-        take(&self.pulls, limits::PULL_PERMIT_PERIOD).await
+    pub(super) async fn for_pull(&self, namespace: &str) -> Permit {
+        self.pulls.take(namespace, limits::PULL_PERMIT_PERIOD).await
     }
 
     /// Waits until a probe may run.
     pub(crate) async fn for_probe(&self, queue: &ProbeQueue) -> Permit {
         let _first = queue.0.lock().await;
-        take(&self.probes, limits::PROBE_PERMIT_PERIOD).await
+        take(&self.probes, None, limits::PROBE_PERMIT_PERIOD).await
     }
 }
 
-async fn take(semaphore: &Arc<Semaphore>, period: Duration) -> Permit {
+/// Takes a permit. `with` is given back at the same time.
+async fn take(semaphore: &Arc<Semaphore>, with: Option<OwnedSemaphorePermit>, period: Duration) -> Permit {
     let Ok(permit) = Arc::clone(semaphore).acquire_owned().await else {
         return Permit(None);
     };
     let held = tokio::spawn(async move {
         tokio::time::sleep(period).await;
-        drop(permit);
+        drop((permit, with));
     });
     Permit(Some(AbortOnDropHandle::new(held)))
 }
@@ -117,5 +153,19 @@ mod tests {
         // The others are no longer polled, so they keep every permit that they get.
         let next = tokio::time::timeout(limits::PROBE_PERMIT_PERIOD, permits.for_probe(&small));
         assert!(next.await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn starts_that_hang_delay_only_their_namespace() {
+        let (permits, began) = (Permits::default(), Instant::now());
+        let mut hanging = Vec::new();
+        for _ in 0..limits::OPERATIONS_IN_PARALLEL_MAX {
+            hanging.push(permits.for_operation("slow", None).await);
+        }
+        drop(permits.for_operation("other", None).await);
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        drop(permits.for_operation("slow", None).await);
+        assert_eq!(began.elapsed(), limits::OPERATION_PERMIT_PERIOD);
+        drop(hanging);
     }
 }

@@ -3,7 +3,7 @@
 use super::{OperationContext, Order, OrderFailure, failure};
 use crate::limits;
 use crate::paths::join_component;
-use crate::pod::env::{ConfigProblem, Context, StartVariables};
+use crate::pod::env::{Budget, ConfigProblem, Context, StartVariables};
 use crate::pod::env_file::EnvFiles;
 use crate::pod::resources::is_static;
 use crate::pod::service_env;
@@ -67,12 +67,12 @@ impl OperationContext {
         let directory = self.layout.pod(&order.identity.uid);
         let volumes = directory.map_err(|error| error.to_string())?.join("volumes");
         let files = tokio::task::spawn_blocking(move || read_all(&volumes, wanted)).await;
-        files.map_err(|error| error.to_string())
+        files.map_err(|error| error.to_string())?.map_err(|problem| problem.0)
     }
 }
 
 fn apply(context: &Context<'_>, container: &Container, config: &mut ContainerConfig) -> Result<(), ConfigProblem> {
-    let words = Words::of(context, container)?;
+    let words = Words::of(context, container, &mut Budget::of_words())?;
     let expressions = container.volume_mounts.iter();
     for mount in expressions.filter(|mount| !mount.sub_path_expr.is_empty()) {
         let sub_path = words.sub_path(mount)?;
@@ -85,14 +85,17 @@ fn apply(context: &Context<'_>, container: &Container, config: &mut ContainerCon
     Ok(())
 }
 
-fn read_all(volumes: &Path, wanted: Vec<FileKeySelector>) -> EnvFiles {
-    let read = |file: FileKeySelector| {
+fn read_all(volumes: &Path, wanted: Vec<FileKeySelector>) -> Result<EnvFiles, ConfigProblem> {
+    let mut budget = Budget::new("the files of the variables", limits::ENV_FILES_MAX_BYTES);
+    let mut files = EnvFiles::new();
+    for file in wanted {
         let volume = join_component(volumes, &file.volume_name).map_err(io::Error::other);
         let text = volume.and_then(|volume| read_beneath(&volume, &file.path));
         let text = text.map_err(|error| format!("failed to open environment variable file {:?}: {error}", file.path));
-        ((file.volume_name, file.path), text)
-    };
-    wanted.into_iter().map(read).collect()
+        budget.spend(text.as_ref().map_or(0, String::len))?;
+        files.insert((file.volume_name, file.path), text);
+    }
+    Ok(files)
 }
 
 /// Reads a file in a volume. Containers can have put links there, which must not lead out of it.
@@ -129,11 +132,29 @@ mod tests {
             path: path.to_owned(),
             ..FileKeySelector::default()
         });
-        let files = read_all(directory.path(), wanted.to_vec());
+        let files = read_all(directory.path(), wanted.to_vec()).unwrap();
         let is_read = |path: &str| files[&("shared".to_owned(), path.to_owned())].is_ok();
         assert!(is_read("sub/env") && is_read("inner"));
         for path in ["outer", "../secret", "sub", "absent"] {
             assert!(!is_read(path), "{path}");
         }
+    }
+
+    #[test]
+    fn a_file_counts_for_each_variable() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir(directory.path().join("shared")).unwrap();
+        std::fs::write(
+            directory.path().join("shared/env"),
+            "#".repeat(limits::ENV_FILES_MAX_BYTES / 32),
+        )
+        .unwrap();
+        let file = FileKeySelector {
+            volume_name: "shared".to_owned(),
+            path: "env".to_owned(),
+            ..FileKeySelector::default()
+        };
+        assert!(read_all(directory.path(), vec![file.clone(); 32]).is_ok());
+        assert!(read_all(directory.path(), vec![file; 33]).is_err());
     }
 }

@@ -11,8 +11,8 @@ mod pod_resources;
 mod registry;
 mod socket;
 
-use crate::mounts::make_shared;
-use crate::paths::Layout;
+use crate::mounts::{below, make_shared};
+use crate::paths::{Layout, make_private_directory};
 use claims::Claims;
 use csi::CsiVolumes;
 use devices::Devices;
@@ -59,13 +59,22 @@ impl Plugins {
         }
     }
 
-    /// Makes the directories for plugins. `is_isolated` is true if pods have their own mounts.
+    /// Makes the directories in which plugins mount. `is_isolated` is true if pods have their own mounts.
     pub(crate) fn prepare(&self, layout: &Layout, is_isolated: bool) -> std::io::Result<()> {
         let directory = layout.kubelet();
         directory.create()?;
         if is_isolated && let Err(error) = make_shared(directory.root()) {
             // Only storage drivers in pods need this.
             tracing::warn!(directory = %directory.root().display(), %error, "mounts of storage drivers in pods stay in these pods");
+        }
+        let pods = layout.pods();
+        make_private_directory(&pods)?;
+        // The new mount would hide those of running pods, which could then not be unmounted.
+        if is_isolated
+            && below(&pods.canonicalize()?)?.is_empty()
+            && let Err(error) = make_shared(&pods)
+        {
+            tracing::warn!(directory = %pods.display(), %error, "emptyDir volumes cannot be mounted as Bidirectional");
         }
         Ok(())
     }

@@ -35,6 +35,11 @@ impl Budget {
         }
     }
 
+    /// Returns the budget for variables and command lines. The containers of one decision share it, so that it is short.
+    pub(crate) fn of_words() -> Self {
+        Self::new("the variables and commands", limits::EXPANDED_WORDS_MAX_BYTES)
+    }
+
     /// Counts bytes, and fails once they are too many.
     pub(crate) fn spend(&mut self, bytes: usize) -> Result<(), ConfigProblem> {
         self.spent_bytes = self.spent_bytes.saturating_add(bytes);
@@ -49,7 +54,7 @@ impl Budget {
 }
 
 /// Memory that a variable takes beside its name and value, in bytes.
-const VARIABLE_BYTES: usize = size_of::<(String, String)>();
+pub(super) const VARIABLE_BYTES: usize = size_of::<(String, String)>();
 
 /// Variables that are known only when the container starts.
 #[derive(Debug, Default)]
@@ -72,17 +77,27 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    fn namespace(&self) -> &str {
+    /// Returns the pod's namespace.
+    pub(crate) fn namespace(&self) -> &str {
         self.pod.metadata.as_ref().map_or("", |meta| meta.namespace.as_str())
     }
 }
 
 /// Returns the container's environment in the object's order, with those of services and `envFrom` first.
-pub(crate) fn resolve(context: &Context<'_>, container: &Container) -> Result<Vec<(String, String)>, ConfigProblem> {
+pub(crate) fn resolve(
+    context: &Context<'_>,
+    container: &Container,
+    budget: &mut Budget,
+) -> Result<Vec<(String, String)>, ConfigProblem> {
     let services = context.at_start.map(|variables| variables.services.as_slice());
-    let mut variables = services.unwrap_or_default().to_vec();
+    let services = services.unwrap_or_default();
+    let sizes = services
+        .iter()
+        .map(|(name, value)| VARIABLE_BYTES + name.len() + value.len());
+    // It also fails if other containers have used the budget up.
+    budget.spend(sizes.sum())?;
+    let mut variables = services.to_vec();
     let mut known: BTreeMap<String, String> = variables.iter().cloned().collect();
-    let mut budget = Budget::new("the container's variables", limits::EXPANDED_WORDS_MAX_BYTES);
     for source in &container.env_from {
         for (key, value) in from_source(context, source)? {
             let name = format!("{}{key}", source.prefix);
@@ -127,8 +142,11 @@ fn expand(text: &str, known: &BTreeMap<String, String>) -> Result<String, Config
 }
 
 /// Expands all words of a command line.
-pub(crate) fn expand_all(words: &[String], known: &BTreeMap<String, String>) -> Result<Vec<String>, ConfigProblem> {
-    let mut budget = Budget::new("the words of a command", limits::EXPANDED_WORDS_MAX_BYTES);
+pub(crate) fn expand_all(
+    words: &[String],
+    known: &BTreeMap<String, String>,
+    budget: &mut Budget,
+) -> Result<Vec<String>, ConfigProblem> {
     let mut expanded = Vec::with_capacity(words.len());
     for word in words {
         let word = expand(word, known)?;
@@ -159,6 +177,8 @@ fn expand_with<'a>(
 ) -> Result<String, ConfigProblem> {
     let mut result = String::with_capacity(text.len());
     let mut rest = text;
+    // No reference ends in these last bytes. Each `$(` among them would search them again.
+    let unclosed_bytes = text.len() - text.rfind(')').map_or(0, |at| at + 1);
     while let Some(at) = rest.find('$') {
         result.push_str(&rest[..at]);
         let after = &rest[at + 1..];
@@ -167,8 +187,8 @@ fn expand_with<'a>(
             rest = after_escape;
             continue;
         }
-        let reference = after.strip_prefix('(').and_then(|inner| inner.split_once(')'));
-        match reference {
+        let inner = after.strip_prefix('(').filter(|inner| inner.len() > unclosed_bytes);
+        match inner.and_then(|inner| inner.split_once(')')) {
             Some((name, after_reference)) => {
                 match value_of(name)? {
                     Some(value) => result.push_str(value),
@@ -199,11 +219,7 @@ fn from_source(context: &Context<'_>, source: &EnvFromSource) -> Result<Vec<(Str
             .local_object_reference
             .as_ref()
             .map_or("", |name| name.name.as_str());
-        match context
-            .references
-            .config_maps
-            .get(&(context.namespace().to_owned(), name.to_owned()))
-        {
+        match context.references.config_map(context.namespace(), name)? {
             Some(map) => pairs.extend(map.data.iter().map(|(key, value)| (key.clone(), value.clone()))),
             None if reference.optional.unwrap_or(false) => {}
             None => return Err(missing("configmap", name)),
@@ -214,11 +230,7 @@ fn from_source(context: &Context<'_>, source: &EnvFromSource) -> Result<Vec<(Str
             .local_object_reference
             .as_ref()
             .map_or("", |name| name.name.as_str());
-        match context
-            .references
-            .secrets
-            .get(&(context.namespace().to_owned(), name.to_owned()))
-        {
+        match context.references.secret(context.namespace(), name)? {
             Some(secret) => {
                 let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
                 pairs.extend(secret.data.iter().map(|(key, value)| (key.clone(), text(value))));
@@ -263,10 +275,7 @@ fn from_reference(
             .local_object_reference
             .as_ref()
             .map_or("", |name| name.name.as_str());
-        let map = context
-            .references
-            .config_maps
-            .get(&(context.namespace().to_owned(), name.to_owned()));
+        let map = context.references.config_map(context.namespace(), name)?;
         return match map.map(|map| map.data.get(&key.key)) {
             Some(Some(value)) => Ok(Some(value.clone())),
             _ if key.optional.unwrap_or(false) => Ok(None),
@@ -279,10 +288,7 @@ fn from_reference(
             .local_object_reference
             .as_ref()
             .map_or("", |name| name.name.as_str());
-        let secret = context
-            .references
-            .secrets
-            .get(&(context.namespace().to_owned(), name.to_owned()));
+        let secret = context.references.secret(context.namespace(), name)?;
         return match secret.map(|secret| secret.data.get(&key.key)) {
             Some(Some(value)) => Ok(Some(String::from_utf8_lossy(value).into_owned())),
             _ if key.optional.unwrap_or(false) => Ok(None),
@@ -442,6 +448,8 @@ mod tests {
             ("$", "$"),
             ("a$b", "a$b"),
             ("$(A", "$(A"),
+            ("$(A)$(A$($$", "1$(A$($"),
+            ("$()x", "$()x"),
             ("$$$$", "$$"),
             ("ü$(A)ü", "ü1ü"),
         ] {
@@ -454,8 +462,8 @@ mod tests {
         let known = BTreeMap::from([("A".to_owned(), "x".repeat(limits::EXPANDED_VALUE_MAX_BYTES))]);
         assert!(expand("$(A)$(A)", &known).is_err());
         let words = vec!["$(A)".to_owned(); limits::EXPANDED_WORDS_MAX_BYTES / limits::EXPANDED_VALUE_MAX_BYTES + 1];
-        assert!(expand_all(&words[1..], &known).is_ok());
-        assert!(expand_all(&words, &known).is_err());
+        assert!(expand_all(&words[1..], &known, &mut Budget::of_words()).is_ok());
+        assert!(expand_all(&words, &known, &mut Budget::of_words()).is_err());
         let path = "x".repeat(limits::EXPANDED_PATH_MAX_BYTES + 1);
         assert!(expand_path(&path[1..], &known).is_ok());
         assert!(expand_path(&path, &known).is_err());
@@ -474,5 +482,18 @@ mod tests {
             quoted("a\"\\\n'\u{1b}\u{85}e\u{301}"),
             "\"a\\\"\\\\\\n'\\x1b\\u0085e\u{301}\""
         );
+    }
+
+    #[test]
+    fn a_withheld_object_does_not_count_as_missing() {
+        let mut secret = trireme_proto::api::core::v1::Secret::default();
+        let annotations = &mut secret.metadata.get_or_insert_default().annotations;
+        annotations.insert(trireme_proto::WITHHELD_ANNOTATION.to_owned(), "too large".to_owned());
+        let mut references = References::default();
+        references
+            .secrets
+            .insert(("shop".to_owned(), "keys".to_owned()), secret.into());
+        assert_eq!(references.secret("shop", "keys").unwrap_err().0, "too large");
+        assert!(references.secret("shop", "other").unwrap().is_none());
     }
 }

@@ -26,9 +26,12 @@ use crate::time::{Now, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
+use trireme_proto::WITHHELD_ANNOTATION;
 use trireme_proto::api::certificates::v1beta1::ClusterTrustBundle;
 use trireme_proto::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, PodStatus, Secret};
+use trireme_proto::api::meta::v1::ObjectMeta;
 use trireme_proto::api::node::v1::RuntimeClass;
 use trireme_proto::api::resource::v1::ResourceClaim;
 use trireme_proto::api::storage::v1::{CsiDriver, VolumeAttachment};
@@ -48,10 +51,10 @@ pub(crate) enum Goal {
 /// Objects that pods name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct References {
+    /// By namespace and name. These and the secrets are shared, because each change of the assignments copies the references.
+    pub(crate) config_maps: BTreeMap<(String, String), Arc<ConfigMap>>,
     /// By namespace and name.
-    pub(crate) config_maps: BTreeMap<(String, String), ConfigMap>,
-    /// By namespace and name.
-    pub(crate) secrets: BTreeMap<(String, String), Secret>,
+    pub(crate) secrets: BTreeMap<(String, String), Arc<Secret>>,
     /// Volumes that claims of the pods are bound to, by name.
     pub(crate) volumes: BTreeMap<String, PersistentVolume>,
     /// By name.
@@ -66,6 +69,29 @@ pub(crate) struct References {
     pub(crate) device_claims: BTreeMap<(String, String), ResourceClaim>,
     /// Certificates of authorities, by name.
     pub(crate) trust_bundles: BTreeMap<String, ClusterTrustBundle>,
+}
+
+impl References {
+    /// Returns a ConfigMap, if it exists. Fails if the servers withhold its content.
+    pub(crate) fn config_map(&self, namespace: &str, name: &str) -> Result<Option<&ConfigMap>, env::ConfigProblem> {
+        let found = self.config_maps.get(&(namespace.to_owned(), name.to_owned()));
+        require_content(found.and_then(|map| map.metadata.as_ref()))?;
+        Ok(found.map(Arc::as_ref))
+    }
+
+    /// Returns a Secret, if it exists. Fails if the servers withhold its content.
+    pub(crate) fn secret(&self, namespace: &str, name: &str) -> Result<Option<&Secret>, env::ConfigProblem> {
+        let found = self.secrets.get(&(namespace.to_owned(), name.to_owned()));
+        require_content(found.and_then(|secret| secret.metadata.as_ref()))?;
+        Ok(found.map(Arc::as_ref))
+    }
+}
+
+fn require_content(meta: Option<&ObjectMeta>) -> Result<(), env::ConfigProblem> {
+    match meta.and_then(|meta| meta.annotations.get(WITHHELD_ANNOTATION)) {
+        Some(reason) => Err(env::ConfigProblem(reason.clone())),
+        None => Ok(()),
+    }
 }
 
 /// Facts about the node that pods can use.
@@ -161,6 +187,8 @@ pub(crate) struct Observed {
     pub(crate) ended_by_node: Option<EndedByNode>,
     /// Disk space is short, so what ended containers have left is removed.
     pub(crate) reclaims_space: bool,
+    /// The node has many finished pods, so this one gives up its sandbox and containers. Its status and logs stay.
+    pub(crate) drops_sandbox: bool,
     /// The node has not granted the resources that the object asks for.
     pub(crate) resize_refused: Option<resize::ResizeRefusal>,
     /// Parts of the pod on which an operation runs.

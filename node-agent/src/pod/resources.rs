@@ -123,10 +123,12 @@ fn total(spec: &PodSpec, of: impl Fn(&Container) -> Amounts) -> Amounts {
         if is_sidecar(container) {
             add(&mut running, &own);
             add(&mut sidecars, &own);
-            raise(&mut highest, &sidecars);
         } else {
-            let mut together = sidecars.clone();
-            add(&mut together, &own);
+            // The other resources of the sidecars count among those that keep running.
+            let mut together = own;
+            for (name, amount) in &mut together {
+                *amount += sidecars.get(name).copied().unwrap_or(0);
+            }
             raise(&mut highest, &together);
         }
     }
@@ -169,7 +171,8 @@ pub(crate) fn summed_limits(spec: &PodSpec) -> Amounts {
 /// Returns the limits of a pod. A resource is unlimited if one of the containers has no limit for it and the pod has none.
 pub(crate) fn limits(spec: &PodSpec) -> Amounts {
     let mut limits = summed_limits(spec);
-    limits.retain(|name, _| all_containers(spec).all(|container| container_limits(container).contains_key(name)));
+    let of_each: Vec<Amounts> = all_containers(spec).map(container_limits).collect();
+    limits.retain(|name, _| of_each.iter().all(|own| own.contains_key(name)));
     if let Some(of_pod) = &spec.resources {
         limits.extend(amounts(&of_pod.limits));
     }

@@ -4,6 +4,8 @@
 
 use trireme_proto::v1::NetworkService;
 
+use super::env::VARIABLE_BYTES;
+use crate::limits;
 use crate::network::state::NetworkState;
 
 /// Namespace and name of the service of the API servers, which every container is told.
@@ -22,7 +24,9 @@ pub(crate) fn variables(state: &NetworkState, namespace: &str, links: bool) -> V
         .filter(|(key, _)| links && **key != api_key)
         .map(|(_, service)| service);
     let services = state.services.get(&api_key).into_iter().chain(own);
-    services.flat_map(of_service).collect()
+    // So many are refused anyway. A namespace can have millions of ports.
+    let too_many = limits::EXPANDED_WORDS_MAX_BYTES / VARIABLE_BYTES + 1;
+    services.flat_map(of_service).take(too_many).collect()
 }
 
 fn of_service(service: &NetworkService) -> Vec<(String, String)> {
@@ -110,5 +114,18 @@ mod tests {
             assert_eq!(value(name), expected, "{name}");
         }
         assert_eq!(variables(&state, "shop", false).len(), all.len() / 2);
+    }
+
+    #[test]
+    fn no_more_variables_are_made_than_it_takes_to_refuse_them() {
+        let most = limits::EXPANDED_WORDS_MAX_BYTES / VARIABLE_BYTES;
+        let service = NetworkService {
+            cluster_ips: vec!["10.96.0.20".to_owned()],
+            ports: vec![NetworkServicePort::default(); most / 4 + 1],
+            ..NetworkService::default()
+        };
+        let mut state = NetworkState::default();
+        state.services.insert(("shop".into(), "web".into()), service);
+        assert_eq!(variables(&state, "shop", true).len(), most + 1);
     }
 }

@@ -1,11 +1,12 @@
 //! Converts a pod's object to the runtime's configurations of sandboxes and containers.
 
-use super::env::{self, ConfigProblem, Context};
+use super::env::{self, Budget, ConfigProblem, Context};
 use super::machine::is_sidecar;
 use super::resources::{QosClass, oom_score};
 use super::{Input, PullPolicy, dns, hosts, user_namespace};
 use crate::admission::wants_strict_groups;
 use crate::convert::quantity_value;
+use crate::limits;
 use crate::paths::{join_component, join_relative};
 use crate::runtime::{
     ContainerConfig, ContainerState, Device, Mount, PortMapping, Propagation, Resources, SandboxConfig, Security,
@@ -28,6 +29,8 @@ const HOSTNAME_MAX_BYTES: usize = 63;
 pub(crate) const TERMINATION_DIRECTORY: &str = "termination";
 /// Annotation in which `kubectl apply` keeps a copy of the manifest.
 const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// Size that an annotation takes in a message beside its key and value, in bytes.
+const ANNOTATION_FRAME_BYTES: usize = 8;
 /// Directory of `Localhost` profiles. It is the kubelet's, because operators install them there.
 const SECCOMP_DIRECTORY: &str = "/var/lib/kubelet/seccomp";
 
@@ -79,13 +82,6 @@ pub(crate) fn sandbox_config(input: &Input<'_>, pod: &Pod, attempt: u32) -> Sand
             .unwrap_or(false)
     };
     let sysctls = spec.security_context.iter().flat_map(|security| &security.sysctls);
-    let mut annotations = pod
-        .metadata
-        .as_ref()
-        .map(|meta| meta.annotations.clone())
-        .unwrap_or_default();
-    // It is large, and the runtime repeats the annotations in every list.
-    annotations.remove(LAST_APPLIED_ANNOTATION);
     SandboxConfig {
         pod: input.identity.clone(),
         attempt,
@@ -105,7 +101,7 @@ pub(crate) fn sandbox_config(input: &Input<'_>, pod: &Pod, attempt: u32) -> Sand
         } else {
             lasting_containers(spec).flat_map(host_ports).collect()
         },
-        annotations,
+        annotations: sandbox_annotations(pod),
         sysctls: sysctls
             .map(|sysctl| (sysctl.name.clone(), sysctl.value.clone()))
             .collect(),
@@ -118,6 +114,36 @@ pub(crate) fn sandbox_config(input: &Input<'_>, pod: &Pod, attempt: u32) -> Sand
         // The sandbox is not made before this has succeeded.
         user_ids: user_namespace::first_id(input, pod).unwrap_or_default(),
     }
+}
+
+/// Returns the smallest annotations that fit into the limit.
+fn sandbox_annotations(pod: &Pod) -> BTreeMap<String, String> {
+    let class = spec_of(pod).runtime_class_name.as_deref().unwrap_or_default();
+    let max_bytes = if class.is_empty() {
+        limits::SANDBOX_ANNOTATIONS_MAX_BYTES
+    } else {
+        limits::CLASS_ANNOTATIONS_MAX_BYTES
+    };
+    let all = pod.metadata.iter().flat_map(|meta| &meta.annotations);
+    let mut all: Vec<(&String, &String)> = all.filter(|(key, _)| key.as_str() != LAST_APPLIED_ANNOTATION).collect();
+    all.sort_by_key(|(key, value)| key.len() + value.len());
+    let mut kept = BTreeMap::new();
+    let mut size_bytes = 0;
+    for (key, value) in all {
+        size_bytes += ANNOTATION_FRAME_BYTES + key.len() + value.len();
+        if size_bytes > max_bytes {
+            break;
+        }
+        kept.insert(key.clone(), value.clone());
+    }
+    kept
+}
+
+/// Returns the most that the annotations of the pod's sandbox can take in the runtime's list, in bytes.
+pub(crate) fn annotation_bytes(pod: &Pod) -> usize {
+    let all = pod.metadata.iter().flat_map(|meta| &meta.annotations);
+    all.map(|(key, value)| ANNOTATION_FRAME_BYTES + key.len() + value.len())
+        .sum()
 }
 
 /// Returns the handler of the pod's runtime class; empty for a pod without one.
@@ -179,12 +205,22 @@ pub(crate) struct Words {
 
 impl Words {
     /// Resolves all references.
-    pub(crate) fn of(context: &Context<'_>, container: &Container) -> Result<Self, ConfigProblem> {
-        let env = env::resolve(context, container)?;
+    pub(crate) fn of(context: &Context<'_>, container: &Container, budget: &mut Budget) -> Result<Self, ConfigProblem> {
+        let env = env::resolve(context, container, budget)?;
         let known: BTreeMap<String, String> = env.iter().cloned().collect();
+        let command = env::expand_all(&container.command, &known, budget)?;
+        // runc quotes the name in its error, and hangs if that does not fit into the container's pipe.
+        if command
+            .first()
+            .is_some_and(|program| program.len() > limits::EXPANDED_PATH_MAX_BYTES)
+        {
+            return Err(ConfigProblem(
+                "the first word of the command is too long for a path".to_owned(),
+            ));
+        }
         Ok(Self {
-            command: env::expand_all(&container.command, &known)?,
-            args: env::expand_all(&container.args, &known)?,
+            command,
+            args: env::expand_all(&container.args, &known, budget)?,
             env,
             known,
         })
@@ -210,6 +246,7 @@ pub(crate) fn container_config(
     container: &Container,
     attempt: u32,
     pod_addresses: &[IpAddr],
+    budget: &mut Budget,
 ) -> Result<ContainerConfig, ConfigProblem> {
     let context = Context {
         pod,
@@ -218,7 +255,7 @@ pub(crate) fn container_config(
         pod_addresses,
         at_start: None,
     };
-    let words = Words::of(&context, container)?;
+    let words = Words::of(&context, container, budget)?;
     Ok(ContainerConfig {
         name: container.name.clone(),
         attempt,

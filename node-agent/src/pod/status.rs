@@ -10,6 +10,7 @@ use super::spec::{debug_containers, spec_of};
 use super::{Input, Observed, resize};
 use crate::convert::{optional_time, time};
 use crate::journal::{ContainerEnd, Finish, PodJournal};
+use crate::limits;
 use crate::runtime::{ContainerInfo, SandboxInfo, SandboxState};
 use std::collections::BTreeMap;
 use trireme_proto::api::core::v1::{
@@ -25,6 +26,13 @@ const SIGNAL_BASE: i32 = 128;
 pub(crate) struct Waiting {
     pub(crate) reason: &'static str,
     pub(crate) message: String,
+}
+
+/// Returns the part of a message that fits into the state of one container. The servers refuse a status that is too large.
+pub(crate) fn state_message(spec: &PodSpec, message: &str) -> String {
+    let count = spec.containers.len() + spec.init_containers.len() + spec.ephemeral_containers.len();
+    let share_bytes = limits::STATE_MESSAGES_MAX_BYTES / count.max(1);
+    crate::shortened(message, share_bytes.min(limits::MESSAGE_MAX_BYTES))
 }
 
 /// Builds the status to report.
@@ -254,7 +262,7 @@ impl Builder<'_> {
 
     fn waiting_state(&self, container: &Container) -> ContainerState {
         let (reason, message) = match self.waiting.get(&container.name) {
-            Some(waiting) => (waiting.reason, waiting.message.clone()),
+            Some(waiting) => (waiting.reason, state_message(self.spec, &waiting.message)),
             None if self.journal.initialized || self.spec.init_containers.is_empty() => {
                 ("ContainerCreating", String::new())
             }
@@ -278,7 +286,7 @@ impl Builder<'_> {
                 0
             },
             reason: end.reason.clone(),
-            message: end.message.clone(),
+            message: state_message(self.spec, &end.message),
             started_at: optional_time(end.started_at),
             finished_at: optional_time(end.finished_at),
             container_id: self.full_id(&end.container_id),

@@ -862,12 +862,16 @@ fn a_container_has_the_grace_period_of_the_probe_that_failed() {
             ..Probe::default()
         }))
     };
-    for (started, expected) in [(false, "stop a in 5 s"), (true, "stop a in 9 s")] {
+    for (started, of_liveness, expected) in [
+        (false, 9, "stop a in 5 s"),
+        (true, 9, "stop a in 9 s"),
+        (true, i64::MAX, "stop a in 86400 s"),
+    ] {
         let mut world = World::new(mk_pod(
             "Always",
             vec![Container {
                 startup_probe: probe(5),
-                liveness_probe: probe(9),
+                liveness_probe: probe(of_liveness),
                 ..mk_container("a")
             }],
         ));
@@ -909,7 +913,7 @@ fn a_missing_reference_waits_and_says_so() {
     world
         .references
         .config_maps
-        .insert(("default".to_owned(), "settings".to_owned()), map);
+        .insert(("default".to_owned(), "settings".to_owned()), map.into());
     match world.plan().operation {
         Some(Operation::RunContainer { container, .. }) => {
             assert_eq!(container.env, [("COLOUR".to_owned(), "red".to_owned())]);
@@ -993,7 +997,7 @@ fn a_variable_takes_the_place_of_an_earlier_one() {
         ..ConfigMap::default()
     };
     let key = ("default".to_owned(), "settings".to_owned());
-    world.references.config_maps.insert(key, map);
+    world.references.config_maps.insert(key, map.into());
     for _ in 0..3 {
         world.step();
     }
@@ -1730,13 +1734,15 @@ fn a_pod_waits_for_its_runtime_class() {
 }
 
 #[test]
-fn a_sandbox_has_the_annotations_of_its_pod() {
+fn a_sandbox_has_the_small_annotations_of_its_pod() {
     let mut pod = mk_pod("Always", vec![mk_container("a")]);
     let limit = "kubernetes.io/egress-bandwidth";
     for key in [limit, "kubectl.kubernetes.io/last-applied-configuration"] {
         let annotations = &mut pod.metadata.as_mut().unwrap().annotations;
         annotations.insert(key.to_owned(), "1M".to_owned());
     }
+    let large = "x".repeat(crate::limits::SANDBOX_ANNOTATIONS_MAX_BYTES);
+    pod.metadata.as_mut().unwrap().annotations.insert("a".to_owned(), large);
     let mut world = World::new(pod);
     assert_eq!(world.step(), "volumes");
     let Some(Operation::RunSandbox(config)) = world.plan().operation else {
@@ -1855,7 +1861,7 @@ fn variables_that_multiply_a_value_are_refused() {
     }
     let status = world.plan().status.unwrap().container_statuses.remove(0);
     let message = status.state.unwrap().waiting.unwrap().message;
-    assert_eq!(message, "the container's variables are larger than 8 MiB together");
+    assert_eq!(message, "the variables and commands are larger than 8 MiB together");
 }
 
 #[test]
@@ -1895,5 +1901,37 @@ fn a_container_without_a_limit_is_told_that_of_its_pod() {
         };
         let value = super::env::resource_value(&context, Some(&container), &selector);
         assert_eq!(value.unwrap(), expected, "{own} {of_pod}");
+    }
+}
+
+#[test]
+fn a_finished_pod_keeps_its_status_without_its_sandbox() {
+    let mut world = World::new(mk_pod("Never", vec![mk_container("a")]));
+    world.settle();
+    world.exit("a", 0);
+    assert_eq!(world.settle(), ["stop sandbox"]);
+    let before = world.summary();
+    world.observed.drops_sandbox = true;
+    assert_eq!(world.settle(), ["remove sandbox"]);
+    assert_eq!(world.summary(), before);
+}
+
+#[test]
+fn a_program_with_an_impossible_name_is_refused() {
+    let container = Container {
+        command: vec!["x".repeat(crate::limits::EXPANDED_PATH_MAX_BYTES + 1)],
+        ..mk_container("a")
+    };
+    let mut world = World::new(mk_pod("Always", vec![container]));
+    world.settle();
+    assert_eq!(world.summary(), "Pending, a:CreateContainerConfigError x0");
+}
+
+#[test]
+fn containers_share_the_room_for_messages() {
+    let message = "ü".repeat(crate::limits::STATE_MESSAGES_MAX_BYTES);
+    for (count, expected) in [(1, 16_384), (1_000, 130)] {
+        let spec = mk_pod("Always", vec![mk_container("a"); count]).spec.unwrap();
+        assert_eq!(super::status::state_message(&spec, &message).len(), expected);
     }
 }

@@ -451,6 +451,7 @@ fn make_passable(run_directory: &Path, shared: &Path) -> std::io::Result<()> {
 
 fn daemon_configuration(config: &ContainerdConfig, handlers: &[Handler]) -> String {
     let quoted = |path: &Path| format!("{:?}", path.display().to_string());
+    let answer_bytes = limits::RUNTIME_ANSWER_MAX_BYTES;
     format!(
         r#"# Written by the Trireme agent at each start.
 version = 2
@@ -460,6 +461,7 @@ disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.
 
 [grpc]
 address = {socket}
+max_send_message_size = {answer_bytes}
 
 [plugins."io.containerd.grpc.v1.cri"]
 sandbox_image = "{PAUSE_IMAGE}"

@@ -597,6 +597,12 @@ pub trait Runtime: Send + Sync + 'static {
     async fn remove_container(&self, container_id: &str) -> Result<(), RuntimeError>;
     /// Returns the id of a running container's first process. `None` if the runtime names none.
     async fn main_process(&self, container_id: &str) -> Result<Option<i32>, RuntimeError>;
+    /// Returns true if a started container has ended or is gone.
+    async fn has_ended(&self, container_id: &str) -> Result<bool, RuntimeError> {
+        let containers = self.inventory().await?.containers;
+        let found = containers.iter().find(|info| info.id == container_id);
+        Ok(found.is_none_or(|info| info.state == ContainerState::Exited))
+    }
     /// Runs a command in a running container.
     async fn exec(
         &self,

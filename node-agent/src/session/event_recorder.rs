@@ -42,7 +42,7 @@ struct QueuedEvent {
 }
 
 impl EventRecorder {
-    /// Queues an event. Drops it if the queue is full.
+    /// Queues an event. Drops it if the queue is full, or the share of its pod or namespace.
     pub(crate) fn tell(&self, pod: &PodIdentity, event: PodEvent) {
         self.add(Some(pod.clone()), event);
     }
@@ -54,7 +54,7 @@ impl EventRecorder {
 
     fn add(&self, pod: Option<PodIdentity>, event: PodEvent) {
         let mut waiting = self.waiting();
-        if waiting.len() >= limits::EVENTS_WAITING_MAX {
+        if waiting.len() >= limits::EVENTS_WAITING_MAX || pod.as_ref().is_some_and(|pod| has_its_share(&waiting, pod)) {
             return;
         }
         waiting.push_back(QueuedEvent {
@@ -110,6 +110,14 @@ impl EventRecorder {
             }
         }
     }
+}
+
+/// Returns true if the pod or its namespace may queue no further event.
+fn has_its_share(waiting: &VecDeque<QueuedEvent>, pod: &PodIdentity) -> bool {
+    let pods = waiting.iter().filter_map(|queued| queued.pod.as_ref());
+    let neighbours = pods.filter(|other| other.namespace == pod.namespace);
+    neighbours.clone().count() >= limits::EVENTS_WAITING_PER_NAMESPACE_MAX
+        || neighbours.filter(|other| other.uid == pod.uid).count() >= limits::EVENTS_WAITING_PER_POD_MAX
 }
 
 /// Recent events, and the event budget of each pod.
@@ -232,10 +240,21 @@ mod tests {
     #[test]
     fn what_waits_is_bounded() {
         let recorder = EventRecorder::default();
-        for _ in 0..=limits::EVENTS_WAITING_MAX {
-            recorder.tell(&PodIdentity::default(), PodEvent::normal("Pulled", String::new()));
-        }
-        assert_eq!(recorder.reasons().len(), limits::EVENTS_WAITING_MAX);
+        let flood = |namespace: &str, pods: usize| {
+            for number in 0..limits::EVENTS_WAITING_MAX {
+                let pod = PodIdentity {
+                    namespace: namespace.to_owned(),
+                    uid: (number % pods).to_string(),
+                    ..PodIdentity::default()
+                };
+                recorder.tell(&pod, PodEvent::normal("Pulled", String::new()));
+            }
+            recorder.reasons().len()
+        };
+        assert_eq!(flood("a", 1), limits::EVENTS_WAITING_PER_POD_MAX);
+        assert_eq!(flood("a", 100), limits::EVENTS_WAITING_PER_NAMESPACE_MAX);
+        assert_eq!(flood("b", 100), 2 * limits::EVENTS_WAITING_PER_NAMESPACE_MAX);
+        assert_eq!(flood("c", 100), limits::EVENTS_WAITING_MAX);
     }
 
     #[test]

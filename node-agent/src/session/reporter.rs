@@ -152,7 +152,7 @@ impl Reporter {
                     self.answered(&batch);
                     announce_gone(&batch, &answer, &events).await;
                 }
-                Err(CallError::Status(status)) if status.code() == tonic::Code::InvalidArgument => {
+                Err(CallError::Status(status)) if is_refusal(&status) => {
                     if batch.len() > 1 {
                         batch_size = batch.len() / 2;
                         continue;
@@ -175,6 +175,11 @@ impl Reporter {
             }
         }
     }
+}
+
+/// Returns true if the servers would refuse the same request again: it is invalid, or larger than they read.
+fn is_refusal(status: &tonic::Status) -> bool {
+    matches!(status.code(), tonic::Code::InvalidArgument | tonic::Code::OutOfRange)
 }
 
 async fn announce_gone(
@@ -281,5 +286,18 @@ mod tests {
             reporter.set(&pod(&number.to_string()), &status("Running"), false);
         }
         assert_eq!(reporter.batch(limits::STATUS_BATCH_MAX).len(), limits::STATUS_BATCH_MAX);
+    }
+
+    #[test]
+    fn a_status_that_is_too_large_is_not_sent_again() {
+        use tonic::Code;
+        for (code, expected) in [
+            (Code::OutOfRange, true),
+            (Code::InvalidArgument, true),
+            (Code::ResourceExhausted, false),
+            (Code::Unavailable, false),
+        ] {
+            assert_eq!(is_refusal(&tonic::Status::new(code, "")), expected, "{code:?}");
+        }
     }
 }

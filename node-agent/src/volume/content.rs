@@ -7,6 +7,7 @@ use crate::pod::References;
 use crate::pod::env::{Budget, ConfigProblem, Context, field_value, resource_value};
 use crate::pod::spec::spec_of;
 use crate::runtime::PodIdentity;
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use trireme_proto::api::core::v1::{
@@ -19,7 +20,7 @@ const FILE_MODE_MASK: i32 = 0o777;
 /// Mode of a token that belongs to a user or a group of the pod.
 const OWNED_TOKEN_MODE: u32 = 0o600;
 /// Space that even an empty file takes, in bytes.
-const FILE_MIN_BYTES: usize = 4096;
+pub(super) const FILE_MIN_BYTES: usize = 4096;
 
 /// Content of a volume.
 #[derive(Debug, PartialEq)]
@@ -51,8 +52,27 @@ struct Files<'a> {
     budget: &'a mut Budget,
 }
 
-/// Keys and values of a ConfigMap or Secret.
-type Data = BTreeMap<String, Vec<u8>>;
+/// Keys and values of a ConfigMap or Secret. They are not copied, because a pod can name one object thousands of times.
+#[derive(Default)]
+struct Data<'a> {
+    texts: Option<&'a BTreeMap<String, String>>,
+    binaries: Option<&'a BTreeMap<String, Bytes>>,
+}
+
+impl Data<'_> {
+    fn keys(&self) -> Vec<&String> {
+        let texts = self.texts.into_iter().flat_map(BTreeMap::keys);
+        let binaries = self.binaries.into_iter().flat_map(BTreeMap::keys);
+        texts.chain(binaries).collect()
+    }
+
+    fn value(&self, key: &str) -> Option<Vec<u8>> {
+        if let Some(binary) = self.binaries.and_then(|all| all.get(key)) {
+            return Some(binary.to_vec());
+        }
+        Some(self.texts?.get(key)?.as_bytes().to_vec())
+    }
+}
 
 /// Returns the content of `volume`.
 pub(super) fn of(
@@ -223,60 +243,44 @@ fn authorities(references: &References, source: &ClusterTrustBundleProjection) -
     Ok(trust_bundles::certificates(selected).into_bytes())
 }
 
-fn namespaced(context: &Context<'_>, name: &str) -> (String, String) {
-    let namespace = context
-        .pod
-        .metadata
-        .as_ref()
-        .map(|meta| meta.namespace.clone())
-        .unwrap_or_default();
-    (namespace, name.to_owned())
+fn config_map<'a>(context: &Context<'a>, name: &str, optional: bool) -> Result<Data<'a>, ConfigProblem> {
+    match context.references.config_map(context.namespace(), name)? {
+        Some(map) => Ok(Data {
+            texts: Some(&map.data),
+            binaries: Some(&map.binary_data),
+        }),
+        None if optional => Ok(Data::default()),
+        None => Err(ConfigProblem(format!("configmap {name:?} not found"))),
+    }
 }
 
-fn config_map(context: &Context<'_>, name: &str, optional: bool) -> Result<Data, ConfigProblem> {
-    let Some(map) = context.references.config_maps.get(&namespaced(context, name)) else {
-        return if optional {
-            Ok(Data::new())
-        } else {
-            Err(ConfigProblem(format!("configmap {name:?} not found")))
-        };
-    };
-    let texts = map
-        .data
-        .iter()
-        .map(|(key, value)| (key.clone(), value.clone().into_bytes()));
-    let binaries = map.binary_data.iter().map(|(key, value)| (key.clone(), value.to_vec()));
-    Ok(texts.chain(binaries).collect())
-}
-
-fn secret_data(context: &Context<'_>, name: &str, optional: bool) -> Result<Data, ConfigProblem> {
-    match context.references.secrets.get(&namespaced(context, name)) {
-        Some(secret) => Ok(secret
-            .data
-            .iter()
-            .map(|(key, value)| (key.clone(), value.to_vec()))
-            .collect()),
-        None if optional => Ok(Data::new()),
+fn secret_data<'a>(context: &Context<'a>, name: &str, optional: bool) -> Result<Data<'a>, ConfigProblem> {
+    match context.references.secret(context.namespace(), name)? {
+        Some(secret) => Ok(Data {
+            texts: None,
+            binaries: Some(&secret.data),
+        }),
+        None if optional => Ok(Data::default()),
         None => Err(ConfigProblem(format!("secret {name:?} not found"))),
     }
 }
 
 fn add_keys(
     files: &mut Files<'_>,
-    data: &Data,
+    data: &Data<'_>,
     items: &[KeyToPath],
     default_mode: Option<i32>,
     optional: bool,
 ) -> Result<(), ConfigProblem> {
     if items.is_empty() {
-        for (key, value) in data {
-            add(files, key, value.clone(), default_mode)?;
+        for key in data.keys() {
+            add(files, key, data.value(key).unwrap_or_default(), default_mode)?;
         }
         return Ok(());
     }
     for item in items {
-        match data.get(&item.key) {
-            Some(value) => add(files, &item.path, value.clone(), item.mode.or(default_mode))?,
+        match data.value(&item.key) {
+            Some(value) => add(files, &item.path, value, item.mode.or(default_mode))?,
             None if optional => {}
             None => return Err(ConfigProblem(format!("key {:?} does not exist", item.key))),
         }
@@ -367,6 +371,19 @@ mod tests {
         assert_eq!(read("gone", true).unwrap(), b"");
         let error = read("gone", false).unwrap_err();
         assert_eq!(error.to_string(), "clustertrustbundle \"gone\" not found");
+    }
+
+    #[test]
+    fn data_has_texts_and_binaries() {
+        let texts = BTreeMap::from([("a".to_owned(), "1".to_owned())]);
+        let binaries = BTreeMap::from([("b".to_owned(), Bytes::from_static(b"2"))]);
+        let data = Data {
+            texts: Some(&texts),
+            binaries: Some(&binaries),
+        };
+        assert_eq!(data.keys(), ["a", "b"]);
+        let values = ["a", "b", "c"].map(|key| data.value(key));
+        assert_eq!(values, [Some(b"1".to_vec()), Some(b"2".to_vec()), None]);
     }
 
     #[test]

@@ -59,10 +59,7 @@ pub(crate) fn mounted(layout: &Layout, uid: &str) -> Vec<PathBuf> {
 
 /// Returns the places that the runtime has mounted for all pods.
 pub(crate) fn all_mounted(layout: &Layout) -> Vec<PathBuf> {
-    let pods = std::fs::read_dir(layout.root().join("pods"))
-        .into_iter()
-        .flatten()
-        .flatten();
+    let pods = std::fs::read_dir(layout.pods()).into_iter().flatten().flatten();
     pods.flat_map(|pod| mounted(layout, &pod.file_name().to_string_lossy()))
         .collect()
 }

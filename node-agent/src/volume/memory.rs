@@ -1,7 +1,8 @@
 //! Volumes in memory: emptyDir volumes of the medium `Memory`, and all that can hold secrets.
 
 use crate::convert::quantity_value;
-use crate::pod::env::Context;
+use crate::limits;
+use crate::pod::env::{Budget, Context};
 use crate::pod::resources::{self, MILLI_PER_UNIT};
 use crate::pod::spec::spec_of;
 use nix::mount::{MsFlags, mount};
@@ -29,6 +30,16 @@ pub(super) fn size_of(context: &Context<'_>, volume: &Volume) -> Option<i64> {
     let node = context.node.memory_bytes;
     let limits = limits.into_iter().flatten().filter(|limit| *limit > 0);
     Some(limits.chain([node]).min().unwrap_or(node))
+}
+
+/// Returns the budget for the files that the agent writes into memory for a pod. The kernel does not count them for the pod.
+pub(super) fn budget_of(pod: &Pod) -> Budget {
+    let limit = pod_limit(pod).and_then(|limit| usize::try_from(limit).ok());
+    let max_bytes = limit.unwrap_or(usize::MAX).max(limits::MEMORY_FILES_MIN_BYTES);
+    Budget::new(
+        "the files in memory, which must fit into the pod's memory limit,",
+        max_bytes,
+    )
 }
 
 fn bytes(quantity: &Quantity) -> Option<i64> {
@@ -97,5 +108,7 @@ mod tests {
         let spec = pod.spec.get_or_insert_default();
         (spec.init_containers, spec.containers) = (limited("200Mi"), limited("20Mi"));
         assert_eq!(pod_limit(&pod), Some(200 << 20));
+        let mut budget = budget_of(&pod);
+        assert!(budget.spend(200 << 20).is_ok() && budget.spend(1).is_err());
     }
 }

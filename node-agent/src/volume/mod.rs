@@ -70,10 +70,18 @@ pub(crate) fn prepare(
         set_mode(directory, 0o711).map_err(failed)?;
     }
     let mut budget = Budget::new("the files of the pod's volumes", limits::VOLUME_FILES_MAX_BYTES);
+    let mut in_memory = memory::budget_of(context.pod);
     // Update the other volumes even if one fails.
     let mut outcome = Ok(());
     for volume in &spec_of(context.pod).volumes {
-        outcome = outcome.and(prepare_one(context, tokens, &pod_directory, volume, &mut budget));
+        outcome = outcome.and(prepare_one(
+            context,
+            tokens,
+            &pod_directory,
+            volume,
+            &mut budget,
+            &mut in_memory,
+        ));
     }
     outcome
 }
@@ -84,6 +92,7 @@ fn prepare_one(
     pod_directory: &Path,
     volume: &Volume,
     budget: &mut Budget,
+    in_memory: &mut Budget,
 ) -> Result<(), VolumeError> {
     let refused = |detail: String| VolumeError::Content {
         volume: volume.name.clone(),
@@ -98,6 +107,12 @@ fn prepare_one(
     };
     let is_mounted = context.node.mounts_volumes();
     if let Some(size_bytes) = memory::size_of(context, volume).filter(|_| is_mounted) {
+        if let Content::Files(files) = &content {
+            let sizes = files
+                .values()
+                .map(|file| file.content.len().max(content::FILE_MIN_BYTES));
+            in_memory.spend(sizes.sum()).map_err(|problem| refused(problem.0))?;
+        }
         memory::make(&place, size_bytes).map_err(io_failed)?;
     }
     let group = group_of(context.pod).filter(|_| is_mounted);

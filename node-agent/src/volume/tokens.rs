@@ -2,7 +2,7 @@
 //!
 //! Servers create them. Each is kept until it is due for renewal, so that an agent asks rarely.
 
-use crate::limits::{TOKEN_RENEWAL_PERCENT, TOKEN_RENEWAL_PERIOD_MAX};
+use crate::limits::{POD_TOKENS_MAX, TOKEN_RENEWAL_PERCENT, TOKEN_RENEWAL_PERIOD_MAX};
 use crate::pod::spec::spec_of;
 use crate::runtime::PodIdentity;
 use crate::session::connection::Cluster;
@@ -97,6 +97,9 @@ impl Tokens {
                 },
             };
             tokens.insert(wanted, token);
+            if tokens.len() > POD_TOKENS_MAX {
+                return Err(format!("a pod can have at most {POD_TOKENS_MAX} different tokens"));
+            }
         }
         Ok(tokens)
     }
@@ -174,5 +177,41 @@ mod tests {
         for (validity, expected) in [(3607, 2885), (600, 480), (7 * 86_400, 86_400), (0, 0), (-5, 0)] {
             assert_eq!(renewal_of(1000, 1000 + validity), 1000 + expected, "{validity} s");
         }
+    }
+
+    #[tokio::test]
+    async fn different_tokens_of_a_pod_are_limited() {
+        let (tokens, identity) = (Tokens::new(None), PodIdentity::default());
+        let mut pod = Pod::default();
+        let issued = Issued {
+            token: "t".to_owned(),
+            renew_at: i64::MAX,
+            expires_at: i64::MAX,
+        };
+        for number in 0..=POD_TOKENS_MAX {
+            assert_eq!(tokens.of_pod(&identity, &pod, None).await.unwrap().len(), number);
+            let projection = ServiceAccountTokenProjection {
+                audience: number.to_string(),
+                ..Default::default()
+            };
+            let mut known = tokens.known.lock().unwrap();
+            known
+                .entry(String::new())
+                .or_default()
+                .insert(wanted(&projection), issued.clone());
+            let mut volume = trireme_proto::api::core::v1::Volume::default();
+            let projected = volume
+                .volume_source
+                .get_or_insert_default()
+                .projected
+                .get_or_insert_default();
+            projected.sources.push(trireme_proto::api::core::v1::VolumeProjection {
+                service_account_token: Some(projection),
+                ..Default::default()
+            });
+            pod.spec.get_or_insert_default().volumes.push(volume);
+        }
+        let error = tokens.of_pod(&identity, &pod, None).await.unwrap_err();
+        assert_eq!(error, "a pod can have at most 128 different tokens");
     }
 }

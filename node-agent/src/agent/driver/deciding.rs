@@ -3,12 +3,47 @@
 use super::{Driver, Event};
 use crate::agent::pods::{Busy, PodState};
 use crate::events;
+use crate::limits;
 use crate::operations::Order;
 use crate::pod::{Input, Operation, Plan, Scope, machine, resize};
 use crate::session::reporter::Reporter;
-use crate::time::Now;
+use crate::time::{Now, Tick};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use trireme_proto::api::core::v1::PodStatus;
+
+/// Time that each namespace has taken in one round of the event loop. A few slow pods would otherwise take all of it.
+#[derive(Debug, Default)]
+pub(super) struct Round(BTreeMap<String, Duration>);
+
+impl Round {
+    fn is_used_up(spent: Duration) -> bool {
+        spent >= limits::NAMESPACE_DECISIONS_PERIOD
+    }
+
+    /// Returns the pod's namespace, if that has time left.
+    pub(super) fn turn_of(&self, state: &PodState) -> Option<String> {
+        let namespace = &state.identity.namespace;
+        let spent = self.0.get(namespace).copied().unwrap_or_default();
+        (!Self::is_used_up(spent)).then(|| namespace.clone())
+    }
+
+    pub(super) fn spend(&mut self, namespace: String, duration: Duration) {
+        *self.0.entry(namespace).or_default() += duration;
+    }
+
+    /// Lets all pods of the namespaces without time rest.
+    fn let_rest<'a>(&self, pods: impl Iterator<Item = &'a mut PodState>, now: Tick) {
+        for state in pods {
+            let spent = self.0.get(&state.identity.namespace).copied().unwrap_or_default();
+            if Self::is_used_up(spent) {
+                let rest = (spent * limits::NAMESPACE_REST_FACTOR).min(limits::DECISION_REST_MAX);
+                state.rests_until = state.rests_until.max(Some(now.plus(rest)));
+            }
+        }
+    }
+}
 
 impl Driver {
     pub(super) fn decide_all(&mut self) {
@@ -23,13 +58,20 @@ impl Driver {
         // Among new pods, the oldest gets room first.
         let mut uids: Vec<(i64, String)> = ready.map(|(uid, state)| (state.created_at(), uid.clone())).collect();
         uids.sort();
+        let mut round = Round::default();
         for (_, uid) in uids {
+            let Some(namespace) = self.pods.get(&uid).and_then(|state| round.turn_of(state)) else {
+                continue;
+            };
             let began = Now::read().tick;
             self.decide(&uid, now);
+            let ended = Now::read().tick;
+            round.spend(namespace, ended.since(began));
             if let Some(state) = self.pods.get_mut(&uid) {
-                state.note_decision(began, Now::read().tick);
+                state.note_decision(began, ended);
             }
         }
+        round.let_rest(self.pods.values_mut(), Now::read().tick);
     }
 
     /// Starts the operations that a pod needs, as far as they can run at the same time.
@@ -190,4 +232,29 @@ fn report(reporter: &Reporter, state: &mut PodState, status: &PodStatus, termina
     };
     reporter.set(&identity, status, terminated);
     state.reported = Some((status.clone(), terminated));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::PodIdentity;
+
+    #[test]
+    fn a_slow_namespace_rests_and_others_go_on() {
+        let mut pods = ["slow", "other"].map(|namespace| {
+            PodState::new(PodIdentity {
+                namespace: namespace.to_owned(),
+                ..PodIdentity::default()
+            })
+        });
+        let mut round = Round::default();
+        for _ in 0..2 {
+            let namespace = round.turn_of(&pods[0]).unwrap();
+            round.spend(namespace, limits::NAMESPACE_DECISIONS_PERIOD / 2);
+        }
+        assert_eq!(round.turn_of(&pods[0]), None);
+        assert_eq!(round.turn_of(&pods[1]).as_deref(), Some("other"));
+        round.let_rest(pods.iter_mut(), Tick::default());
+        assert_eq!(pods.map(|state| state.is_ready_to_plan(1)), [false, true]);
+    }
 }

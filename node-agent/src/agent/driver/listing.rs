@@ -3,8 +3,10 @@
 use super::{Driver, Event, READINESS_PERIOD};
 use crate::agent::pods::PodState;
 use crate::limits;
+use crate::pod::spec::annotation_bytes;
 use crate::runtime::{ContainerState, Inventory, PodIdentity, RuntimeError};
 use crate::session::{Health, RunningContainers};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -51,6 +53,7 @@ impl Driver {
         self.publish_running(&inventory);
         self.watch_exits(&inventory);
         self.distribute(inventory);
+        drop_old_sandboxes(self.pods.values_mut());
         self.are_local_pods_stale = true;
     }
 
@@ -161,9 +164,30 @@ impl Driver {
     }
 }
 
+/// Makes the oldest finished pods give up their sandboxes, so that the runtime's lists stay short.
+fn drop_old_sandboxes<'a>(pods: impl Iterator<Item = &'a mut PodState>) {
+    let mut finished: Vec<&mut PodState> = pods
+        .filter(|state| state.observed.journal.finished.is_some() && !state.observed.drops_sandbox)
+        .filter(|state| !state.observed.sandboxes.is_empty())
+        .collect();
+    finished.sort_by_cached_key(|state| Reverse(state.observed.containers.iter().map(|run| run.finished_at).max()));
+    let mut size_bytes = 0;
+    for state in finished {
+        let count = state.observed.sandboxes.len() + state.observed.containers.len();
+        size_bytes += count * limits::LISTED_ITEM_BYTES + state.pod.as_ref().map_or(0, annotation_bytes);
+        if size_bytes > limits::FINISHED_LISTED_MAX_BYTES {
+            state.observed.drops_sandbox = true;
+            state.is_dirty = true;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::journal::Finish;
+    use crate::runtime::{SandboxInfo, SandboxState};
+    use crate::time::Moment;
 
     #[test]
     fn a_runtime_stays_unready_until_it_says_otherwise() {
@@ -180,5 +204,31 @@ mod tests {
             readiness.note(checked);
             assert_eq!(readiness.problem.is_none(), is_ready);
         }
+    }
+
+    #[test]
+    fn only_so_many_finished_pods_keep_their_sandboxes() {
+        let pod = |number: usize| {
+            let mut state = PodState::new(PodIdentity::default());
+            state.observed.journal.finished = (number > 0).then(|| Finish {
+                succeeded: true,
+                reason: String::new(),
+                message: String::new(),
+            });
+            state.observed.sandboxes.push(SandboxInfo {
+                id: number.to_string(),
+                pod: PodIdentity::default(),
+                attempt: 0,
+                state: SandboxState::NotReady,
+                created_at: Moment::default(),
+                addresses: Vec::new(),
+            });
+            state
+        };
+        let kept = limits::FINISHED_LISTED_MAX_BYTES / limits::LISTED_ITEM_BYTES;
+        let mut pods: Vec<PodState> = (0..kept + 3).map(pod).collect();
+        drop_old_sandboxes(pods.iter_mut());
+        assert!(!pods[0].observed.drops_sandbox, "it has not finished");
+        assert_eq!(pods.iter().filter(|state| state.observed.drops_sandbox).count(), 2);
     }
 }

@@ -8,7 +8,7 @@ use crate::runtime::{ContainerState, Runtime};
 use crate::session::{self, LogJob};
 use crate::time::{Moment, Now, wall_now};
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::time::Instant;
 use trireme_proto::v1;
@@ -36,12 +36,19 @@ impl Driver {
             }
         }
         let runtime = Arc::clone(&self.context.runtime);
+        let compression = Arc::clone(&self.compression);
         self.tasks.spawn(async move {
-            for (id, path) in candidates {
-                if let Err(error) = rotate_log(runtime.as_ref(), &id, &path, limits::LOG_FILE_MAX_BYTES).await {
-                    // Tried again in the next period.
-                    tracing::warn!(path = %path.display(), error, "cannot rotate a log");
+            let rotated = rotate_all(runtime.as_ref(), &candidates, limits::LOG_FILE_MAX_BYTES).await;
+            // Compression is slow, so nothing waits for it. The next rotation of a log makes up for one that is left out.
+            if !rotated.is_empty()
+                && let Ok(guard) = compression.try_lock_owned()
+            {
+                for path in rotated {
+                    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || compress_rotated(&path)).await {
+                        tracing::warn!(%error, "cannot compress a rotated log");
+                    }
                 }
+                drop(guard);
             }
         });
     }
@@ -86,7 +93,7 @@ impl Driver {
         uid: &str,
         container: &str,
         previous: bool,
-    ) -> (Result<std::path::PathBuf, String>, Option<u32>) {
+    ) -> (Result<PathBuf, String>, Option<u32>) {
         let Some(state) = self.pods.get(uid) else {
             return (Err("the pod is not on this node".to_owned()), None);
         };
@@ -107,25 +114,40 @@ impl Driver {
     }
 }
 
+/// Rotates the logs of containers at the same time, so that none delays the others. Returns those that were rotated.
+async fn rotate_all(runtime: &dyn Runtime, logs: &[(String, PathBuf)], size_max: u64) -> Vec<PathBuf> {
+    let mut rotations = Vec::new();
+    for (id, path) in logs {
+        rotations.push(rotate_log(runtime, id, path, size_max));
+    }
+    let outcomes = futures::future::join_all(rotations).await;
+    let mut rotated = Vec::new();
+    for ((_, path), outcome) in logs.iter().zip(outcomes) {
+        match outcome {
+            Ok(true) => rotated.push(path.clone()),
+            Ok(false) => {}
+            // Tried again in the next period.
+            Err(error) => tracing::warn!(path = %path.display(), error, "cannot rotate a log"),
+        }
+    }
+    rotated
+}
+
 /// Rotates a running container's log if it has reached `size_max` bytes, or if an earlier agent was interrupted during
-/// a rotation.
-async fn rotate_log(runtime: &dyn Runtime, id: &str, path: &Path, size_max: u64) -> Result<(), String> {
-    match tokio::fs::metadata(path).await {
+/// a rotation. Returns true if it did.
+async fn rotate_log(runtime: &dyn Runtime, id: &str, path: &Path, size_max: u64) -> Result<bool, String> {
+    match std::fs::metadata(path) {
         Ok(metadata) if metadata.len() >= size_max => shift_rotated(path).map_err(|error| error.to_string())?,
         // The runtime still writes to the renamed file.
         Err(error) if error.kind() == ErrorKind::NotFound => {}
-        Ok(_) | Err(_) => return Ok(()),
+        Ok(_) | Err(_) => return Ok(false),
     }
     if let Err(error) = runtime.reopen_log(id).await {
         // The runtime keeps writing to the renamed file, so give it its old name again.
         restore_rotated(path).map_err(|error| error.to_string())?;
         return Err(error.one_line());
     }
-    let path = path.to_owned();
-    let compressed = tokio::task::spawn_blocking(move || compress_rotated(&path)).await;
-    compressed
-        .unwrap_or_else(|error| Err(std::io::Error::other(error)))
-        .map_err(|error| error.to_string())
+    Ok(true)
 }
 
 #[cfg(test)]
@@ -151,5 +173,16 @@ mod tests {
         runtime.set_failing(Some("it restarts"));
         rotate_log(&runtime, "c", &path, 5).await.unwrap_err();
         assert!(path.exists(), "a rotation that an earlier agent began is ended");
+    }
+
+    #[tokio::test]
+    async fn only_large_logs_are_rotated_and_left_to_compress() {
+        let directory = tempfile::tempdir().unwrap();
+        let logs = ["large", "s", "larger"].map(|name| (name.to_owned(), directory.path().join(name)));
+        for (name, path) in &logs {
+            std::fs::write(path, name).unwrap();
+        }
+        let rotated = rotate_all(&FakeRuntime::default(), &logs, 5).await;
+        assert_eq!(rotated, [logs[0].1.clone(), logs[2].1.clone()]);
     }
 }

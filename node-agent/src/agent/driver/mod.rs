@@ -56,7 +56,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use trireme_proto::api::core::v1::{Node, Pod};
+use trireme_proto::api::core::v1::{Container, Node, Pod};
 use trireme_proto::api::storage::v1::CsiNode;
 
 /// Capacity of the event queue.
@@ -138,6 +138,8 @@ pub(in crate::agent) struct Driver {
     readiness_at: Instant,
     readiness: RuntimeReadiness,
     rotation_at: Instant,
+    /// Locked while rotated logs are compressed.
+    compression: Arc<tokio::sync::Mutex<()>>,
     /// Time of the next measurement of the node's resources, and whether one is running.
     measure_at: Instant,
     is_measuring: bool,
@@ -241,6 +243,7 @@ impl Driver {
             readiness_at: now,
             readiness: RuntimeReadiness::default(),
             rotation_at: now + LOG_ROTATION_PERIOD,
+            compression: Arc::default(),
             measure_at: now,
             is_measuring: false,
             relief: Relief::new(pressure),
@@ -297,7 +300,7 @@ impl Driver {
                 () = shutdown.cancelled(), if !self.ending.is_signalled() => if self.on_signal() {
                     break;
                 },
-                Some(event) = self.events.recv() => self.on_event(event),
+                Some(event) = self.events.recv() => self.on_events(event),
                 Some(event) = self.session_events.recv() => self.on_session_event(event),
                 // Remove finished tasks from the set.
                 Some(_) = self.tasks.join_next() => {}
@@ -308,6 +311,16 @@ impl Driver {
         // use.
         self.session.shutdown().await;
         self.tasks.shutdown().await;
+    }
+
+    /// Handles an event and those that wait behind it. With a round for each, they would wait long if rounds are slow.
+    fn on_events(&mut self, first: Event) {
+        self.on_event(first);
+        for _ in 0..self.events.len() {
+            if let Ok(event) = self.events.try_recv() {
+                self.on_event(event);
+            }
+        }
     }
 
     fn on_event(&mut self, event: Event) {
@@ -467,7 +480,7 @@ impl Driver {
             .values()
             .flat_map(|state| state.wake_at.into_iter().chain(state.rests_until));
         let probes = self.pods.values().flat_map(|state| {
-            let next = |(id, started_at, container): (String, Tick, _)| {
+            let next = |(id, started_at, container): (String, Tick, Arc<Container>)| {
                 let probes = state.probes.get(&id).copied().unwrap_or_else(ProbeState::default);
                 let due = probes.due(&container, started_at, state.is_ending());
                 due.filter(|(_, kind)| !state.probing.contains(&(id.clone(), *kind)))

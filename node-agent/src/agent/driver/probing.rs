@@ -74,7 +74,7 @@ impl Driver {
                     }
                     let (runtime, events) = (Arc::clone(&self.context.runtime), self.own_events.clone());
                     let (permits, uid) = (self.context.permits.clone(), uid.clone());
-                    let (container, id, queue) = (container.clone(), id.clone(), state.probe_queue.clone());
+                    let (container, id, queue) = (Arc::clone(&container), id.clone(), state.probe_queue.clone());
                     self.tasks.spawn(async move {
                         let _permit = permits.for_probe(&queue).await;
                         let outcome = match probe_of(&container, kind) {
@@ -84,7 +84,7 @@ impl Driver {
                         let event = Event::Probed {
                             uid,
                             container_id: id,
-                            name: container.name,
+                            name: container.name.clone(),
                             kind,
                             outcome,
                         };

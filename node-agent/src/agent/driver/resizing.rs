@@ -1,10 +1,12 @@
 //! Grants running pods the CPU and memory that their changed objects ask for.
 
 use super::Driver;
+use super::deciding::Round;
 use crate::admission;
 use crate::pod::resize;
 use crate::pod::resources::{QosClass, priority};
 use crate::pod::spec::spec_of;
+use crate::time::Now;
 use std::cmp::Reverse;
 use trireme_proto::api::core::v1::Pod;
 
@@ -43,8 +45,14 @@ impl Driver {
             })
             .collect();
         uids.sort();
+        let mut round = Round::default();
         for (_, _, uid) in uids {
+            let Some(namespace) = self.pods.get(&uid).and_then(|state| round.turn_of(state)) else {
+                continue;
+            };
+            let began = Now::read().tick;
             self.resize(&uid);
+            round.spend(namespace, Now::read().tick.since(began));
         }
     }
 }

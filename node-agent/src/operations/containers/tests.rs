@@ -499,7 +499,9 @@ async fn an_image_is_pulled_as_the_users_of_the_pull_secrets() {
         ..Secret::default()
     };
     let references = Arc::make_mut(&mut bench.order.references);
-    references.secrets.insert((String::new(), "ours".to_owned()), secret);
+    references
+        .secrets
+        .insert((String::new(), "ours".to_owned()), Arc::new(secret));
     for image in ["reg.example/a/web:1", "other.example/web:1"] {
         bench.operate(pull(image), Targets::new()).await.unwrap_err();
     }

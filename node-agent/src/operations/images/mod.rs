@@ -8,8 +8,8 @@ use super::{OperationContext, Order, OrderFailure, failure, of_runtime};
 use crate::events::PodEvent;
 use crate::image::credentials::Keyring;
 use crate::limits;
-use crate::pod::PullPolicy;
 use crate::pod::spec::{image_volumes, spec_of};
+use crate::pod::{PullPolicy, References};
 use crate::runtime::Runtime;
 use crate::volume::image::ImageVolume;
 use std::convert::Infallible;
@@ -72,8 +72,9 @@ impl OperationContext {
         let began = Instant::now();
         let message = format!("Pulling image {image:?}");
         self.tell_of_image(order, image, PodEvent::normal("Pulling", message));
+        let namespace = &order.identity.namespace;
         let pulled = tokio::select! {
-            pulled = self.pulls.pull(&self.runtime, &self.permits, image, &secrets) => pulled,
+            pulled = self.pulls.pull(&self.runtime, &self.permits, namespace, image, &secrets) => pulled,
             never = self.tell_progress(order, image) => match never {},
         };
         self.counts.ended("pull_image", began.elapsed(), pulled.is_ok());
@@ -130,24 +131,11 @@ impl OperationContext {
 
     /// Returns the credentials of the pod's pull secrets. Creates an event for unusable secrets.
     fn keyring(&self, order: &Order) -> Keyring {
-        let mut keyring = Keyring::default();
-        let mut unusable = Vec::new();
         let secrets = order
             .pod
             .as_ref()
             .map_or(&[][..], |pod| &spec_of(pod).image_pull_secrets);
-        let mut seen = std::collections::BTreeSet::new();
-        for LocalObjectReference { name } in secrets {
-            // A pod can name one large secret thousands of times.
-            if !seen.insert(name) {
-                continue;
-            }
-            let key = (order.identity.namespace.clone(), name.clone());
-            let secret = order.references.secrets.get(&key);
-            if secret.is_none_or(|secret| keyring.add(secret).is_err()) {
-                unusable.push(name.as_str());
-            }
-        }
+        let (keyring, unusable) = read_secrets(&order.references, &order.identity.namespace, secrets);
         if !unusable.is_empty() {
             let message = format!(
                 "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
@@ -172,6 +160,32 @@ impl OperationContext {
         };
         self.events.tell(&order.identity, event);
     }
+}
+
+/// Returns the credentials of pull secrets, and the names of the unusable ones.
+fn read_secrets<'a>(
+    references: &References,
+    namespace: &str,
+    secrets: &'a [LocalObjectReference],
+) -> (Keyring, Vec<&'a str>) {
+    let mut keyring = Keyring::default();
+    let mut unusable = Vec::new();
+    let mut seen = std::collections::BTreeSet::new();
+    let mut size_bytes = 0;
+    for LocalObjectReference { name } in secrets {
+        // A pod can name one large secret thousands of times.
+        if !seen.insert(name) {
+            continue;
+        }
+        let secret = references.secret(namespace, name).ok().flatten();
+        let values = secret.into_iter().flat_map(|secret| secret.data.values());
+        size_bytes += values.map(bytes::Bytes::len).sum::<usize>();
+        let is_too_much = size_bytes > limits::PULL_SECRETS_MAX_BYTES;
+        if is_too_much || secret.is_none_or(|secret| keyring.add(secret).is_err()) {
+            unusable.push(name.as_str());
+        }
+    }
+    (keyring, unusable)
 }
 
 /// Imports all archives of a directory. Logs and skips those that fail.
@@ -216,4 +230,25 @@ async fn is_imported(runtime: &dyn Runtime, archive: &std::path::Path) -> bool {
         }
     }
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use trireme_proto::api::core::v1::Secret;
+
+    #[test]
+    fn pull_secrets_count_once_and_are_limited() {
+        let text = format!("{{}}{}", " ".repeat(limits::PULL_SECRETS_MAX_BYTES / 2 - 2));
+        let mut secret = Secret::default();
+        secret.data.insert(".dockerconfigjson".to_owned(), text.into());
+        let mut references = References::default();
+        for name in ["a", "b", "c"] {
+            references
+                .secrets
+                .insert(("shop".to_owned(), name.to_owned()), secret.clone().into());
+        }
+        let named = ["a", "a", "b", "c"].map(|name| LocalObjectReference { name: name.to_owned() });
+        assert_eq!(read_secrets(&references, "shop", &named).1, ["c"]);
+    }
 }

@@ -1,4 +1,4 @@
-//! Pulls images, each once for all pods that wait for it with the same credentials.
+//! Pulls images, each once for all pods of a namespace that wait for it with the same credentials.
 
 use crate::image::RegistryCredentials;
 use crate::image::provider::CredentialProviders;
@@ -23,6 +23,8 @@ type Running = Shared<BoxFuture<'static, Pulled>>;
 /// A pull that pods can share.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct PullKey {
+    /// A pull waits for a permit of its namespace, so other namespaces do not share it.
+    namespace: String,
     image: String,
     secrets: Vec<(String, String)>,
 }
@@ -49,10 +51,12 @@ impl Pulls {
         &self,
         runtime: &Arc<dyn Runtime>,
         permits: &Permits,
+        namespace: &str,
         image: &str,
         secrets: &[&RegistryCredentials],
     ) -> Pulled {
         let key = PullKey {
+            namespace: namespace.to_owned(),
             image: image.to_owned(),
             secrets: secrets
                 .iter()
@@ -83,7 +87,7 @@ impl Pulls {
             records: self.records.clone(),
             providers: Arc::clone(&self.providers),
         };
-        let pull = pull.run(permits.clone()).boxed().shared();
+        let pull = pull.run(permits.clone(), key.namespace.clone()).boxed().shared();
         // It ends when no pod waits for it any more.
         running.extend(pull.downgrade().map(|weak| (key, weak)));
         pull
@@ -100,8 +104,8 @@ struct Pull {
 }
 
 impl Pull {
-    async fn run(self, permits: Permits) -> Pulled {
-        let _permit = permits.for_pull().await;
+    async fn run(self, permits: Permits, namespace: String) -> Pulled {
+        let _permit = permits.for_pull(&namespace).await;
         let pulled = self.attempts().await;
         if pulled.is_err() {
             self.records.abandon(&self.image);
@@ -209,9 +213,9 @@ mod tests {
             username: "ann".to_owned(),
             password: String::new(),
         };
-        let anonymous = || pulls.pull(&runtime, &permits, "shop/web:1", &[]);
+        let anonymous = || pulls.pull(&runtime, &permits, "shop", "shop/web:1", &[]);
         let secrets = [&ann];
-        let with_secret = pulls.pull(&runtime, &permits, "shop/web:1", &secrets);
+        let with_secret = pulls.pull(&runtime, &permits, "shop", "shop/web:1", &secrets);
         let (first, second, third) = futures::join!(anonymous(), anonymous(), with_secret);
         assert!(first.is_ok() && second.is_ok() && third.is_ok());
         let mut users = fake.pulled_as();

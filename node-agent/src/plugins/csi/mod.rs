@@ -442,7 +442,8 @@ fn secret(references: &References, key: Option<&SecretKey>) -> Result<BTreeMap<S
     };
     let (namespace, name) = key;
     let missing = || format!("fetching secret {namespace}/{name} failed: secrets {name:?} not found");
-    let secret = references.secrets.get(key).ok_or_else(missing)?;
+    let secret = references.secret(namespace, name).map_err(|problem| problem.0)?;
+    let secret = secret.ok_or_else(missing)?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     Ok(secret
         .data

@@ -7,6 +7,7 @@ mod resizing;
 mod step;
 
 use super::containers::{Run, may_run, newest_run, record_observations};
+use super::env::Budget;
 use super::restart::{AfterEnd, RestartPolicy, after_end};
 use super::spec::{debug_containers, runtime_handler, sandbox_config, spec_of};
 use super::status::{self, Waiting};
@@ -79,6 +80,8 @@ struct Machine<'a> {
     is_start_pending: bool,
     /// An earlier container has asked for a new run in this plan.
     has_start: bool,
+    /// What the variables and commands of this plan may still yield.
+    words: Budget,
 }
 
 impl<'a> Machine<'a> {
@@ -93,6 +96,7 @@ impl<'a> Machine<'a> {
             wake_at: None,
             is_start_pending: false,
             has_start: false,
+            words: Budget::of_words(),
         }
     }
 
@@ -299,6 +303,12 @@ impl<'a> Machine<'a> {
                 sandbox_id: sandbox.id.clone(),
             });
         }
+        let observed = self.input.observed;
+        if let Some(sandbox) = observed.sandboxes.first().filter(|_| observed.drops_sandbox) {
+            return Some(Operation::RemoveSandbox {
+                sandbox_id: sandbox.id.clone(),
+            });
+        }
         self.journal.holds_volumes.then_some(Operation::ReleaseVolumes)
     }
 
@@ -337,7 +347,7 @@ impl<'a> Machine<'a> {
                 container.name.clone(),
                 Waiting {
                     reason,
-                    message: message.to_owned(),
+                    message: status::state_message(spec_of(pod), message),
                 },
             );
         }

@@ -1,6 +1,7 @@
 //! Decides what one container of a running pod needs next.
 
 use super::{Machine, grace_seconds, is_sidecar};
+use crate::limits::TERMINATION_GRACE_MAX_SECONDS;
 use crate::pod::containers::{Run, exit_code_of_init, newest_run, next_attempt};
 use crate::pod::restart::{AfterEnd, RestartPolicy, next_start, restart_delay};
 use crate::pod::spec::{container_config, image_volumes, pull_policy, sandbox_config, spec_of};
@@ -136,6 +137,7 @@ impl Machine<'_> {
         self.note_interruption(info);
         let of_probe = failed_probe.and_then(|probe| probe.termination_grace_period_seconds);
         let seconds = of_probe.unwrap_or_else(|| grace_seconds(Some(pod)));
+        let seconds = seconds.min(TERMINATION_GRACE_MAX_SECONDS);
         let grace = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
         Step::Do(Operation::StopContainers {
             container_ids: vec![info.id.clone()],
@@ -211,7 +213,7 @@ impl Machine<'_> {
         }
         let addresses = self.input.node.addresses_of(pod, &sandbox.addresses);
         let attempt = next_attempt(&self.journal, &container.name);
-        match container_config(self.input, pod, container, attempt, addresses) {
+        match container_config(self.input, pod, container, attempt, addresses, &mut self.words) {
             Ok(config) => {
                 let hooks = container.lifecycle.as_ref();
                 if hooks.is_some_and(|hooks| hooks.post_start.is_some()) {

@@ -22,7 +22,7 @@ use async_trait::async_trait;
 use commands::Commands;
 use futures::future::try_join_all;
 use hyper_util::rt::TokioIo;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -35,8 +35,6 @@ use trireme_proto::cri::v1 as cri;
 use trireme_proto::cri::v1::image_service_client::ImageServiceClient;
 use trireme_proto::cri::v1::runtime_service_client::RuntimeServiceClient;
 
-/// Maximum response size, in bytes: a list of all pods of a large node.
-const ANSWER_MAX_BYTES: usize = 64 * 1024 * 1024;
 /// containerd's namespace of CRI containers.
 const CONTAINERD_NAMESPACE: &str = "k8s.io";
 
@@ -47,6 +45,9 @@ const KEEP_LABEL: &str = "containerd.io/gc.root=trireme";
 const RESERVED: &str = "is reserved for \"";
 /// Maximum number of names that are tried for one container.
 const NAMES_MAX: u32 = 8;
+
+/// Parts of the errors for a response that is too large: the runtime's, and this client's.
+const TOO_LARGE: [&str; 2] = ["message larger than max", "message length too large"];
 
 /// Client of a CRI runtime.
 pub struct CriRuntime {
@@ -100,8 +101,9 @@ impl CriRuntime {
         Self {
             socket: socket.to_owned(),
             node: node.to_owned(),
-            runtime: RuntimeServiceClient::new(channel.clone()).max_decoding_message_size(ANSWER_MAX_BYTES),
-            images: ImageServiceClient::new(channel).max_decoding_message_size(ANSWER_MAX_BYTES),
+            runtime: RuntimeServiceClient::new(channel.clone())
+                .max_decoding_message_size(limits::RUNTIME_ANSWER_MAX_BYTES),
+            images: ImageServiceClient::new(channel).max_decoding_message_size(limits::RUNTIME_ANSWER_MAX_BYTES),
             known: Mutex::new(Known::default()),
             commands: Commands::default(),
         }
@@ -202,6 +204,9 @@ impl CriRuntime {
                 return Ok(Some(messages::container_info(listed, status)));
             }
         };
+        // Each list copies the status, and a pod can make these parts large.
+        status.mounts = Vec::new();
+        status.message = crate::shortened(&status.message, limits::MESSAGE_MAX_BYTES);
         if status.state == i32::from(cri::ContainerState::ContainerExited) {
             status.message = termination::message(&listed.annotations, &status).await;
         }
@@ -212,18 +217,73 @@ impl CriRuntime {
     }
 
     fn forget_missing(&self, sandboxes: &[SandboxInfo], containers: &[ContainerInfo]) {
+        let mut listed: BTreeSet<&String> = sandboxes.iter().map(|sandbox| &sandbox.id).collect();
+        listed.extend(containers.iter().map(|container| &container.id));
         let mut known = self.known();
-        known
-            .sandboxes
-            .retain(|id, _| sandboxes.iter().any(|sandbox| sandbox.id == *id));
-        known
-            .containers
-            .retain(|id, _| containers.iter().any(|container| container.id == *id));
-        known.unanswered.retain(|id, _| {
-            let is_sandbox = sandboxes.iter().any(|sandbox| sandbox.id == *id);
-            is_sandbox || containers.iter().any(|container| container.id == *id)
-        });
+        known.sandboxes.retain(|id, _| listed.contains(id));
+        known.containers.retain(|id, _| listed.contains(id));
+        known.unanswered.retain(|id, _| listed.contains(id));
     }
+
+    /// Lists the sandboxes in a state, or all.
+    async fn list_sandboxes(&self, state: Option<cri::PodSandboxState>) -> Result<Vec<cri::PodSandbox>, RuntimeError> {
+        let filter = cri::PodSandboxFilter {
+            state: state.map(|state| cri::PodSandboxStateValue { state: state.into() }),
+            label_selector: self.selector(),
+            ..Default::default()
+        };
+        let request = cri::ListPodSandboxRequest { filter: Some(filter) };
+        let listed = call("listing sandboxes", self.runtime.clone().list_pod_sandbox(request)).await?;
+        Ok(listed.items)
+    }
+
+    /// Lists all sandboxes; by their state if they are too many for one response.
+    async fn all_sandboxes(&self) -> Result<Vec<cri::PodSandbox>, RuntimeError> {
+        match self.list_sandboxes(None).await {
+            Err(error) if is_too_large(&error) => {}
+            listed => return listed,
+        }
+        // In this order, one that stops meanwhile is not missed.
+        let mut by_id = BTreeMap::new();
+        for state in [
+            cri::PodSandboxState::SandboxReady,
+            cri::PodSandboxState::SandboxNotready,
+        ] {
+            for sandbox in self.list_sandboxes(Some(state)).await? {
+                by_id.insert(sandbox.id.clone(), sandbox);
+            }
+        }
+        Ok(by_id.into_values().collect())
+    }
+
+    /// Lists the containers of a sandbox; all for an empty id.
+    async fn list_containers(&self, sandbox_id: &str) -> Result<Vec<cri::Container>, RuntimeError> {
+        let filter = cri::ContainerFilter {
+            pod_sandbox_id: sandbox_id.to_owned(),
+            label_selector: self.selector(),
+            ..Default::default()
+        };
+        let request = cri::ListContainersRequest { filter: Some(filter) };
+        let listed = call("listing containers", self.runtime.clone().list_containers(request)).await?;
+        Ok(listed.containers)
+    }
+
+    /// Lists all containers; by their sandbox if they are too many for one response.
+    async fn all_containers(&self, sandboxes: &[SandboxInfo]) -> Result<Vec<cri::Container>, RuntimeError> {
+        match self.list_containers("").await {
+            Err(error) if is_too_large(&error) => {}
+            listed => return listed,
+        }
+        let mut all = Vec::new();
+        for sandbox in sandboxes {
+            all.extend(self.list_containers(&sandbox.id).await?);
+        }
+        Ok(all)
+    }
+}
+
+fn is_too_large(error: &RuntimeError) -> bool {
+    matches!(error, RuntimeError::Failed { message, .. } if TOO_LARGE.iter().any(|part| message.contains(*part)))
 }
 
 impl CriRuntime {
@@ -395,22 +455,11 @@ impl Runtime for CriRuntime {
     }
 
     async fn inventory(&self) -> Result<Inventory, RuntimeError> {
-        let filter = cri::PodSandboxFilter {
-            label_selector: self.selector(),
-            ..Default::default()
-        };
-        let request = cri::ListPodSandboxRequest { filter: Some(filter) };
-        let listed = call("listing sandboxes", self.runtime.clone().list_pod_sandbox(request)).await?;
+        let listed = self.all_sandboxes().await?;
         // Read details in parallel, so that several failing items cost only one timeout.
-        let asked = listed.items.into_iter().map(|sandbox| self.sandbox_info(sandbox));
+        let asked = listed.into_iter().map(|sandbox| self.sandbox_info(sandbox));
         let sandboxes: Vec<SandboxInfo> = try_join_all(asked).await?.into_iter().flatten().collect();
-        let filter = cri::ContainerFilter {
-            label_selector: self.selector(),
-            ..Default::default()
-        };
-        let request = cri::ListContainersRequest { filter: Some(filter) };
-        let listed = call("listing containers", self.runtime.clone().list_containers(request)).await?;
-        let asked = listed.containers.into_iter();
+        let asked = self.all_containers(&sandboxes).await?.into_iter();
         let asked = asked.map(|container| self.container_info(container, &sandboxes));
         let containers: Vec<ContainerInfo> = try_join_all(asked).await?.into_iter().flatten().collect();
         self.forget_missing(&sandboxes, &containers);
@@ -664,6 +713,22 @@ impl Runtime for CriRuntime {
         Ok(messages::main_process(&answer.info))
     }
 
+    async fn has_ended(&self, container_id: &str) -> Result<bool, RuntimeError> {
+        let request = cri::ContainerStatusRequest {
+            container_id: container_id.to_owned(),
+            verbose: false,
+        };
+        let mut runtime = self.runtime.clone();
+        let asked = runtime.container_status(request);
+        match call_within("reading a container", limits::DETAILS_CALL_TIMEOUT, asked).await {
+            Ok(answer) => {
+                Ok(answer.status.unwrap_or_default().state == i32::from(cri::ContainerState::ContainerExited))
+            }
+            Err(RuntimeError::NotFound { .. }) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
     async fn exec(
         &self,
         container_id: &str,
@@ -717,5 +782,17 @@ mod tests {
     fn downloads_are_read() {
         let table = "REF\tSIZE\tAGE\nlayer-sha256:1\t12.5MB\t4 seconds\nlayer-sha256:2\t0B\t1 second\n";
         assert_eq!(downloaded_bytes(table), [12_500_000, 0]);
+    }
+
+    #[test]
+    fn a_list_that_is_too_large_is_recognized() {
+        let failed = |message: &str| RuntimeError::Failed {
+            operation: "listing sandboxes",
+            message: message.to_owned(),
+        };
+        assert!(is_too_large(&failed(
+            "grpc: trying to send message larger than max (17769423 vs. 16777216)"
+        )));
+        assert!(!is_too_large(&failed("transport error")));
     }
 }
