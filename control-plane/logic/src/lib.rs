@@ -1,7 +1,7 @@
 //! Pure decisions of the control plane: kinds, admission, the scheduler and the controllers.
 //!
 //! Functions here take state, input and time as arguments, and return data for `trireme-control-plane` to execute. They
-//! use no clock, random source, socket or file.
+//! use no random source, socket or file, and only a clock that the caller hands in.
 //!
 //! The modules form layers. A module imports from its own layer and from those below it, and never in a circle;
 //! a test reads this table and enforces it. Test code may import from anywhere.
