@@ -15,7 +15,7 @@ use super::{
     backoff,
     node_fit::{NodeFit, Rules},
     pod::{self, name_prefix},
-    selects, status,
+    status,
     update::Limits,
 };
 use crate::{
@@ -243,15 +243,8 @@ impl<'a> Plan<'a> {
             let name = names::generate(&prefix, self.context.seed, index as u64, |name| {
                 fresh.contains(name) || self.world.get::<Pod>(&ObjectKey::new(namespace, name)).is_some()
             });
-            let pod = pod::new_pod(self.set, &template, &self.revisions.hash, node, name.clone(), *failures);
-            // Each pass would release the pod and create another one.
-            if !selects(self.set, &pod) {
-                let message = format!("the selector excludes new pods; use one without {POD_REVISION}");
-                let event = EventRecord::about(self.set, EventType::Warning, "InvalidSelector", message);
-                self.events.push(event);
-                break;
-            }
-            fresh.insert(name);
+            fresh.insert(name.clone());
+            let pod = pod::new_pod(self.set, &template, &self.revisions.hash, node, name, *failures);
             outcome.writes.push(Write::Create(Box::new(pod)));
         }
         let names: Vec<String> = fresh.into_iter().collect();

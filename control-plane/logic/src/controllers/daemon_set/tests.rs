@@ -406,16 +406,3 @@ fn refused_pods_are_missing_in_the_status() {
     let status = status(&harness);
     assert_eq!((status.desired_number_scheduled, status.number_ready), (3, 1));
 }
-
-#[test]
-fn a_selector_with_a_fixed_hash_creates_no_pods() {
-    let harness = cluster(2, 1, |spec| {
-        let selected = &mut spec.selector.as_mut().unwrap().match_labels;
-        let given = &mut spec.template.as_mut().unwrap().metadata.as_mut().unwrap().labels;
-        for labels in [selected, given] {
-            labels.insert("controller-revision-hash".into(), "x".into());
-        }
-    });
-    assert!(harness.list::<Pod>().is_empty());
-    assert!(!harness.messages("InvalidSelector").is_empty());
-}

@@ -9,9 +9,8 @@ use trireme_proto::api::{
     meta::v1::ObjectMeta,
 };
 
-use super::plan::{DESIRED_REPLICAS, MAX_REPLICAS, Plan, REVISION, REVISION_HISTORY, SetPlan, selects};
+use super::plan::{DESIRED_REPLICAS, MAX_REPLICAS, Plan, REVISION, REVISION_HISTORY, SetPlan};
 use crate::{
-    controller::{EventRecord, EventType},
     controllers::names::{self, StableHash},
     facts::owners::{self, POD_TEMPLATE_HASH},
     kind::metadata_of,
@@ -69,8 +68,8 @@ impl Plan<'_> {
         self.number_deployment(number);
     }
 
-    /// Creates the ReplicaSet of the current template with `replicas` pods. Returns false if the Deployment would
-    /// not select it, or if the name is taken. The next pass then tries another name.
+    /// Creates the ReplicaSet of the current template with `replicas` pods. Returns false if the name is taken. The
+    /// next pass then tries another name.
     pub(super) fn create_current(&mut self, replicas: i32) -> bool {
         let template = self.spec().template.clone().unwrap_or_default();
         let hash = template_hash(&template, self.status().collision_count);
@@ -87,13 +86,6 @@ impl Plan<'_> {
         }
         let number = self.next_revision();
         let set = self.build(template, name, &hash, replicas);
-        // Each pass would release the ReplicaSet and create another one.
-        if !selects(&self.deployment, &metadata_of(&set).labels) {
-            let message = format!("the selector excludes new ReplicaSets; use one without {POD_TEMPLATE_HASH}");
-            let event = EventRecord::about(&self.deployment, EventType::Warning, "InvalidSelector", message);
-            self.outcome.events.push(event);
-            return false;
-        }
         let place = self.add(set);
         self.current = Some(place);
         self.copy_annotations(place);

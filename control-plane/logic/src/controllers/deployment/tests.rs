@@ -121,22 +121,6 @@ fn first_rollout_completes() {
 }
 
 #[test]
-fn a_selector_with_a_fixed_hash_creates_no_replica_sets() {
-    let mut harness = cluster(1);
-    let mut deployment = mk_deployment("default", "web", 1);
-    let spec = deployment.spec.as_mut().unwrap();
-    let selected = &mut spec.selector.as_mut().unwrap().match_labels;
-    let given = &mut spec.template.as_mut().unwrap().metadata.as_mut().unwrap().labels;
-    for labels in [selected, given] {
-        labels.insert("pod-template-hash".into(), "x".into());
-    }
-    harness.create(deployment);
-    harness.settle();
-    assert!(sets(&harness).is_empty());
-    assert!(!harness.messages("InvalidSelector").is_empty());
-}
-
-#[test]
 fn the_longest_name_leaves_room_for_the_hash() {
     let mut harness = cluster(1);
     let mut deployment = mk_deployment("default", "web", 1);

@@ -293,19 +293,12 @@ impl<'a> Pass<'a> {
             let name = names::generate(&prefix, self.context.seed, number, |name| {
                 fresh.contains(name) || world.get::<Pod>(&ObjectKey::new(namespace, name)).is_some()
             });
-            let mut pod = template::pod(job, pod_template, name.clone());
+            fresh.insert(name.clone());
+            let mut pod = template::pod(job, pod_template, name);
             if let Some(index) = *index {
                 let replaced = to_replace.get(&index).map(|replaced| replaced.pod);
                 template::set_index(&mut pod, job, spec, index, replaced);
             }
-            // Each pass would release the pod and create another one.
-            if !claim::selects(job, &pod) {
-                let label = jobs::COMPLETION_INDEX;
-                let message = format!("the selector excludes new pods; use one that is not empty, without {label}");
-                self.tell(EventType::Warning, "InvalidSelector", &message);
-                break;
-            }
-            fresh.insert(name);
             self.creates.push(Write::Create(Box::new(pod)));
         }
         let names: Vec<String> = fresh.into_iter().collect();

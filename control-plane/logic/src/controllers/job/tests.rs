@@ -316,18 +316,3 @@ fn a_pod_of_another_namespace_does_not_count() {
     assert_eq!((status(&harness).succeeded, status(&harness).active), (0, 1));
     assert_eq!(harness.store.list::<Pod>("other").count(), 0);
 }
-
-#[test]
-fn a_selector_with_a_fixed_index_creates_no_pods() {
-    let mut harness = cluster(1);
-    create(&mut harness, 2, |spec| {
-        indexed(spec);
-        spec.manual_selector = Some(true);
-        let fixed = labels(&[(jobs::COMPLETION_INDEX, "x")]);
-        spec.selector.get_or_insert_default().match_labels.clone_from(&fixed);
-        spec.template.as_mut().unwrap().metadata.as_mut().unwrap().labels = fixed;
-    });
-    harness.settle();
-    assert!(harness.list::<Pod>().is_empty());
-    assert!(!harness.messages("InvalidSelector").is_empty());
-}
