@@ -505,8 +505,7 @@ fn the_agents_of_a_machine_take_over_from_each_other() {
 #[test]
 fn a_node_does_not_call_from_the_address_of_a_load_balancer() {
     let Some(lab) = Lab::new() else { return };
-    // In IPv6, the lab's node has the first address of its link.
-    let [own, announced, other] = ["10.77.0.0", "10.77.0.8", OUTSIDE].map(|text| cases::twin(address(text)));
+    let [own, announced, other] = [NODE, "10.77.0.8", OUTSIDE].map(|text| cases::twin(address(text)));
     lab.node
         .run(move || super::pods::add_link_address(own, announced).unwrap());
     let way = lab.node.command(&format!("ip route get {other}"));

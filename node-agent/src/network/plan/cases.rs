@@ -12,7 +12,6 @@ use super::Protocol;
 use super::service_table::ServicePlan;
 use super::services::{LocalNodes, dns_fronts};
 use super::walk::{Machine, Outcome, Packet};
-use crate::network::range::AddressRange;
 use crate::network::state::{Changes, NetworkState};
 
 pub(crate) const NODE: &str = "10.77.0.1";
@@ -52,9 +51,10 @@ pub(crate) fn twin_text(text: &str) -> String {
     if let Ok(address) = text.parse::<IpAddr>() {
         return twin(address).to_string();
     }
-    match text.parse::<AddressRange>() {
-        Ok(range) if range.first().is_ipv4() => format!("{}/{}", twin(range.first()), range.prefix() + 96),
-        _ => text.to_owned(),
+    // The address of an interface keeps its host part.
+    match text.parse::<ipnet::Ipv4Net>() {
+        Ok(range) => format!("{}/{}", twin(range.addr().into()), range.prefix_len() + 96),
+        Err(_) => text.to_owned(),
     }
 }
 
