@@ -49,7 +49,7 @@ impl Entropy for SystemEntropy {
 }
 
 /// Returns the time since the first call, for the deadlines of pure functions.
-pub(crate) fn clock() -> Duration {
+pub fn clock() -> Duration {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     START.elapsed()
 }

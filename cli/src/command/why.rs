@@ -1,11 +1,8 @@
 //! `why` command: answers why an object is pending, not ready or not deleted.
 
-use std::sync::LazyLock;
-use std::time::Duration;
-
 use anyhow::Result;
 use clap::Args;
-use tokio::time::Instant;
+use trireme_control_plane::environment::clock;
 use trireme_logic::diagnosis::{Explanation, why, why_unknown};
 use trireme_logic::facts::endpoint_slices::SERVICE_NAME;
 use trireme_logic::kinds;
@@ -80,12 +77,6 @@ impl Explained {
     pub(crate) fn summary(&self) -> String {
         harmless(self.answer.summary.clone())
     }
-}
-
-/// Returns the time since the first call.
-fn clock() -> Duration {
-    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-    START.elapsed()
 }
 
 /// Finds out why an object is as it is.

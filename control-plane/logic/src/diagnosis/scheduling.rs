@@ -1,6 +1,10 @@
 //! Explains with numbers why pods fit on no node, by a pass of the scheduler itself.
 
-use std::{cell::RefCell, collections::BTreeMap, time::Duration};
+use std::{
+    cell::{OnceCell, RefCell},
+    collections::BTreeMap,
+    time::Duration,
+};
 
 use trireme_proto::api::{
     core::v1::{Node, Pod},
@@ -22,14 +26,21 @@ use crate::{
 /// The scheduler's judgement of each pending pod, if the world has the nodes and their pods.
 #[derive(Debug, Default)]
 pub(super) struct Verdicts<'w> {
-    world: Option<&'w World>,
+    source: Option<(&'w World, Time, Option<Clock>)>,
+    /// Computed for the first pending pod. Most explanations have none.
+    judgement: OnceCell<Judgement>,
+    /// The last explained pod. An explanation reads all nodes, and the replicas of a workload share it.
+    last: RefCell<Option<(ObjectKey, Verdict)>>,
+}
+
+/// Result of one pass of the scheduler.
+#[derive(Debug)]
+struct Judgement {
     /// The node of each pod that fits.
     fitting: BTreeMap<ObjectKey, String>,
     refused: BTreeMap<ObjectKey, Reasons>,
     /// Text about how many pods of each group exist or fit.
     groups: BTreeMap<ObjectKey, String>,
-    /// The last explained pod. An explanation reads all nodes, and the replicas of a workload share it.
-    last: RefCell<Option<(ObjectKey, Verdict)>>,
     /// Time from which no further pod is explained.
     deadline: Deadline,
 }
@@ -42,12 +53,9 @@ pub(super) enum Verdict {
     Refused(String, Option<Funnel>),
 }
 
-impl<'w> Verdicts<'w> {
-    /// Judges all pending pods of the world together, as the leader does. With a clock, some may get no verdict.
-    pub(super) fn of(world: &'w World, now: Time, clock: Option<Clock>) -> Self {
-        if world.count::<Node>() == 0 {
-            return Self::default();
-        }
+impl Judgement {
+    /// Judges all pending pods of the world together, as the leader does.
+    fn of(world: &World, now: Time, clock: Option<Clock>) -> Self {
         let options = Options {
             limit: usize::MAX,
             seed: 0,
@@ -57,32 +65,41 @@ impl<'w> Verdicts<'w> {
         let fitting = decisions.bindings.into_iter().chain(decisions.waiting);
         let (refused, groups) = (decisions.unschedulable.into_iter(), decisions.groups.into_iter());
         Self {
-            world: Some(world),
             fitting: fitting.map(|binding| (binding.pod, binding.node)).collect(),
             refused: refused.map(|refused| (refused.pod, refused.reasons)).collect(),
             groups: groups.map(|report| (report.group, report.message)).collect(),
-            last: RefCell::default(),
             deadline: Deadline::after(clock, Duration::from_millis(EXPLANATION_MS)),
+        }
+    }
+}
+
+impl<'w> Verdicts<'w> {
+    /// Returns the verdicts about the pending pods of a world. With a clock, some may get none.
+    pub(super) fn of(world: &'w World, now: Time, clock: Option<Clock>) -> Self {
+        Self {
+            source: (world.count::<Node>() > 0).then_some((world, now, clock)),
+            ..Self::default()
         }
     }
 
     pub(super) fn get(&self, pod: &Pod) -> Option<Verdict> {
-        let (world, key) = (self.world?, owners::key_of(pod));
-        let Some(reasons) = self.refused.get(&key) else {
-            return self.fitting.get(&key).cloned().map(Verdict::Fits);
+        let ((world, now, clock), key) = (self.source?, owners::key_of(pod));
+        let judgement = self.judgement.get_or_init(|| Judgement::of(world, now, clock));
+        let Some(reasons) = judgement.refused.get(&key) else {
+            return judgement.fitting.get(&key).cloned().map(Verdict::Fits);
         };
         let is_alike = |other: &ObjectKey| {
             let asks_the_same = world.get::<Pod>(other).is_some_and(|other| ask_the_same(other, pod));
-            asks_the_same && self.refused.get(other) == Some(reasons)
+            asks_the_same && judgement.refused.get(other) == Some(reasons)
         };
         let mut last = self.last.borrow_mut();
         if let Some((_, verdict)) = last.as_ref().filter(|(other, _)| is_alike(other)) {
             return Some(verdict.clone());
         }
-        if self.deadline.is_over() {
+        if judgement.deadline.is_over() {
             return None;
         }
-        let of_group = group_of(pod).and_then(|group| self.groups.get(&group));
+        let of_group = group_of(pod).and_then(|group| judgement.groups.get(&group));
         let verdict = explain(world, pod, reasons, of_group.map_or("", String::as_str));
         *last = Some((key, verdict.clone()));
         Some(verdict)
