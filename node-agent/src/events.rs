@@ -2,7 +2,6 @@
 //!
 //! The operations create most events. This file defines the type, and derives events from status changes.
 
-use crate::limits;
 use crate::pod::spec::spec_of;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -21,14 +20,11 @@ pub(crate) struct PodEvent {
 
 impl PodEvent {
     /// Creates an event of type Normal.
-    pub(crate) fn normal(reason: impl Into<Cow<'static, str>>, mut message: String) -> Self {
-        if message.len() > limits::MESSAGE_MAX_BYTES {
-            message = crate::shortened(&message, limits::MESSAGE_MAX_BYTES);
-        }
+    pub(crate) fn normal(reason: impl Into<Cow<'static, str>>, message: String) -> Self {
         Self {
             is_warning: false,
             reason: reason.into(),
-            message,
+            message: crate::shortened(message),
             field_path: String::new(),
         }
     }

@@ -62,7 +62,9 @@ pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     line
 }
 
-/// Returns the beginning of a message, with at most `max_bytes`.
-pub(crate) fn shortened(message: &str, max_bytes: usize) -> String {
-    message[..message.floor_char_boundary(max_bytes)].to_owned()
+/// Cuts a message off at [`limits::MESSAGE_MAX_BYTES`], and frees the rest.
+pub(crate) fn shortened(mut message: String) -> String {
+    message.truncate(message.floor_char_boundary(limits::MESSAGE_MAX_BYTES));
+    message.shrink_to(limits::MESSAGE_MAX_BYTES);
+    message
 }

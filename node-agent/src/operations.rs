@@ -135,10 +135,8 @@ pub(crate) struct OrderFailure {
     pub(crate) message: String,
 }
 
-fn failure(reason: &'static str, mut message: String) -> OrderFailure {
-    if message.len() > limits::MESSAGE_MAX_BYTES {
-        message = crate::shortened(&message, limits::MESSAGE_MAX_BYTES);
-    }
+fn failure(reason: &'static str, message: String) -> OrderFailure {
+    let message = crate::shortened(message);
     OrderFailure { reason, message }
 }
 

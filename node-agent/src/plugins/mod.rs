@@ -12,7 +12,7 @@ mod registry;
 mod socket;
 
 use crate::mounts::{below, make_shared};
-use crate::paths::{Layout, make_private_directory};
+use crate::paths::Layout;
 use claims::Claims;
 use csi::CsiVolumes;
 use devices::Devices;
@@ -59,7 +59,7 @@ impl Plugins {
         }
     }
 
-    /// Makes the directories in which plugins mount. `is_isolated` is true if pods have their own mounts.
+    /// Makes the directories for plugins, and shares the mounts below those of pods. `is_isolated` is true if pods have their own mounts.
     pub(crate) fn prepare(&self, layout: &Layout, is_isolated: bool) -> std::io::Result<()> {
         let directory = layout.kubelet();
         directory.create()?;
@@ -68,7 +68,6 @@ impl Plugins {
             tracing::warn!(directory = %directory.root().display(), %error, "mounts of storage drivers in pods stay in these pods");
         }
         let pods = layout.pods();
-        make_private_directory(&pods)?;
         // The new mount would hide those of running pods, which could then not be unmounted.
         if is_isolated
             && below(&pods.canonicalize()?)?.is_empty()

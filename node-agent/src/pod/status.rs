@@ -32,7 +32,7 @@ pub(crate) struct Waiting {
 pub(crate) fn state_message(spec: &PodSpec, message: &str) -> String {
     let count = spec.containers.len() + spec.init_containers.len() + spec.ephemeral_containers.len();
     let share_bytes = limits::STATE_MESSAGES_MAX_BYTES / count.max(1);
-    crate::shortened(message, share_bytes.min(limits::MESSAGE_MAX_BYTES))
+    message[..message.floor_char_boundary(share_bytes.min(limits::MESSAGE_MAX_BYTES))].to_owned()
 }
 
 /// Builds the status to report.

@@ -80,7 +80,7 @@ struct Machine<'a> {
     is_start_pending: bool,
     /// An earlier container has asked for a new run in this plan.
     has_start: bool,
-    /// What the variables and commands of this plan may still yield.
+    /// Size limit that the variables and commands of all containers in this plan share.
     words: Budget,
 }
 

@@ -206,7 +206,7 @@ impl CriRuntime {
         };
         // Each list copies the status, and a pod can make these parts large.
         status.mounts = Vec::new();
-        status.message = crate::shortened(&status.message, limits::MESSAGE_MAX_BYTES);
+        status.message = crate::shortened(status.message);
         if status.state == i32::from(cri::ContainerState::ContainerExited) {
             status.message = termination::message(&listed.annotations, &status).await;
         }
