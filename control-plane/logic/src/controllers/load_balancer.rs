@@ -6,32 +6,34 @@
 //! get theirs from it.
 //!
 //! A node on which a program of its own listens on a port of the service, such as 22, takes no part. Events tell of it, also
-//! for node ports. A port of the nodes belongs to one service; a younger load balancer that wants it gets no address.
+//! for node ports. The same holds for the host port of another namespace's pod.
+//!
+//! A port of the nodes belongs to one service; another load balancer that wants it gets no address.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use trireme_proto::api::{
-    core::v1::{ConfigMap, LoadBalancerIngress, LoadBalancerStatus, Node, Service, ServicePort},
+    core::v1::{ConfigMap, LoadBalancerIngress, LoadBalancerStatus, Node, Pod, PortStatus, Service, ServicePort},
     discovery::v1::EndpointSlice,
 };
 
 use crate::{
     controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
-    facts::{endpoint_slices::SERVICE_NAME, owners},
+    facts::{endpoint_slices::SERVICE_NAME, owners, pods},
     kind::metadata_of,
     limits::EVENTS_PER_RECONCILE,
     network::{
         claims::{Claim, claims_of},
         load_balancing::{
-            AddressPool, POOL_NAME, addresses_from_pool, age, concerned_by, is_local, is_ours, is_usable,
-            nodes_with_endpoints, usable_nodes,
+            AddressPool, POOL_NAME, addresses_from_pool, age, concerned_by, granted_ports, is_local, is_ours,
+            is_usable, nodes_with_endpoints, usable_nodes,
         },
         settings::NAMESPACE,
         shared_claims::holder_of,
     },
     node_registration::{host_ports, host_udp_ports},
     object::ObjectKey,
-    world::{Change, World},
+    world::{Change, HostPort, PodRequest, World},
 };
 
 /// Maximum number of nodes that one event names.
@@ -60,6 +62,9 @@ impl Controller for LoadBalancerController {
                     }
                 }
             }
+        } else if let Some((old, new)) = change.of::<Pod>() {
+            let of = |pod: Option<&Pod>| pod.map(host_port_numbers).unwrap_or_default();
+            keys.extend(wanting(world, &(&of(old) ^ &of(new))));
         } else if let Some((old, new)) = change.of::<Node>()
             && old.map(properties) != new.map(properties)
         {
@@ -117,7 +122,7 @@ impl Controller for LoadBalancerController {
                 None => node_addresses(world, service),
             },
         };
-        let wanted: Vec<LoadBalancerIngress> = addresses
+        let mut wanted: Vec<LoadBalancerIngress> = addresses
             .into_iter()
             .map(|ip| LoadBalancerIngress {
                 ip,
@@ -125,6 +130,16 @@ impl Controller for LoadBalancerController {
                 ..LoadBalancerIngress::default()
             })
             .collect();
+        if let Some(first) = wanted.first_mut().filter(|_| pool.is_none()) {
+            let listed = balanced_ports(service)
+                .into_iter()
+                .map(|(number, protocol)| PortStatus {
+                    port: number.into(),
+                    protocol: protocol.to_owned(),
+                    error: None,
+                });
+            first.ports = listed.collect();
+        }
         let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
         if status.map_or(&[][..], |status| &status.ingress) == wanted {
             return Outcome {
@@ -148,7 +163,7 @@ fn has_class(service: &Service) -> bool {
 }
 
 /// Returns a port of the load balancer that another service has at the nodes' addresses, with that service: as its node port,
-/// or as an older load balancer.
+/// or as a load balancer. One that has the port keeps it. Otherwise the older one gets it.
 fn rival(world: &World, service: &Service) -> Option<(u16, ObjectKey)> {
     let (own, ports) = (owners::key_of(service), balanced_ports(service));
     let by_node_port = ports.iter().find_map(|(number, _)| {
@@ -158,9 +173,14 @@ fn rival(world: &World, service: &Service) -> Option<(u16, ObjectKey)> {
     by_node_port.or_else(|| {
         let has_pool = AddressPool::of(world).is_some();
         let others = world.list::<Service>("").filter(|other| !has_pool || has_class(other));
-        let mut older = others.filter(|other| is_ours(other) && age(other) < age(service));
-        older.find_map(|other| {
-            let (number, _) = balanced_ports(other).into_iter().find(|port| ports.contains(port))?;
+        let held = granted_ports(service);
+        others.filter(|other| is_ours(other)).find_map(|other| {
+            let of_other = granted_ports(other);
+            let comes_first =
+                |port: &Port<'_>| (!of_other.contains(port), age(other)) < (!held.contains(port), age(service));
+            let (number, _) = balanced_ports(other)
+                .into_iter()
+                .find(|port| ports.contains(port) && comes_first(port))?;
             Some((number, owners::key_of(other)))
         })
     })
@@ -180,10 +200,17 @@ fn sharing_ports(world: &World, old: Option<&Service>, new: Option<&Service>) ->
             .chain(node_ports)
             .collect()
     };
-    let changed: BTreeSet<u16> = (&taken(old) ^ &taken(new))
+    let mut changed: BTreeSet<u16> = (&taken(old) ^ &taken(new))
         .into_iter()
         .map(|(number, _)| number)
         .collect();
+    let [before, after] = [old, new].map(|service| service.map(granted_ports).unwrap_or_default());
+    changed.extend(before.symmetric_difference(&after).map(|(number, _)| *number));
+    wanting(world, &changed)
+}
+
+/// Returns the load balancers that want one of these ports.
+fn wanting(world: &World, changed: &BTreeSet<u16>) -> BTreeSet<ObjectKey> {
     if changed.is_empty() {
         return BTreeSet::new();
     }
@@ -228,6 +255,38 @@ fn ports_of_node<'a>(node: &Node) -> BTreeSet<Port<'a>> {
     tcp.chain(udp).collect()
 }
 
+/// Returns the numbers of the ports that a pod has on its node.
+fn host_port_numbers(pod: &Pod) -> BTreeSet<u16> {
+    let ports = pods::lasting_containers(pods::spec(pod)).flat_map(|container| &container.ports);
+    let numbers = ports.filter_map(|port| u16::try_from(port.host_port).ok());
+    let is_placed = pods::is_bound(pod) && !pods::is_finished(pod);
+    numbers.filter(|number| is_placed && *number != 0).collect()
+}
+
+/// Returns those of a load balancer's ports that pods of other namespaces have on a node. Services come first in the kernel, so
+/// it would take their connections.
+fn ports_of_pods<'a>(world: &World, node: &Node, service: &Service, ports: &BTreeSet<Port<'a>>) -> BTreeSet<Port<'a>> {
+    let name = metadata_of(node).name.as_str();
+    let wanted = |held: &HostPort| {
+        let number = u16::try_from(held.port).ok()?;
+        let mut same = ports
+            .range::<Port<'a>, _>((number, "")..)
+            .take_while(|port| port.0 == number);
+        same.find(|port| port.1 == held.protocol).copied()
+    };
+    let usage = world.node_usage(name);
+    if !usage.is_some_and(|usage| usage.host_ports().any(|held| wanted(held).is_some())) {
+        return BTreeSet::new();
+    }
+    let mut taken = BTreeSet::new();
+    for pod in world.pods_on_node(name) {
+        if metadata_of(pod).namespace != metadata_of(service).namespace && !pods::is_finished(pod) {
+            taken.extend(PodRequest::of(pod).host_ports.iter().filter_map(wanted));
+        }
+    }
+    taken
+}
+
 /// Events about ports on which programs of the nodes listen. A service with addresses of its own shares only node ports.
 fn conflicts(world: &World, service: &Service, has_own_addresses: bool) -> Vec<EventRecord> {
     let mut events = Vec::new();
@@ -242,7 +301,11 @@ fn conflicts(world: &World, service: &Service, has_own_addresses: bool) -> Vec<E
         }
         let mut holders: BTreeMap<Port<'_>, Vec<&str>> = BTreeMap::new();
         for node in world.list::<Node>("") {
-            for port in ports_of_node(node).intersection(&ports) {
+            let mut taken = ports_of_node(node);
+            if what == "port" {
+                taken.extend(ports_of_pods(world, node, service, &ports));
+            }
+            for port in taken.intersection(&ports) {
                 holders.entry(*port).or_default().push(metadata_of(node).name.as_str());
             }
         }
@@ -268,7 +331,9 @@ fn node_addresses(world: &World, service: &Service) -> BTreeSet<String> {
     let ports = balanced_ports(service);
     let takes_part = |node: &&Node| {
         let name = &metadata_of(*node).name;
-        with_endpoints.as_ref().is_none_or(|nodes| nodes.contains(name)) && ports_of_node(node).is_disjoint(&ports)
+        with_endpoints.as_ref().is_none_or(|nodes| nodes.contains(name))
+            && ports_of_node(node).is_disjoint(&ports)
+            && ports_of_pods(world, node, service, &ports).is_empty()
     };
     let nodes = usable_nodes(world).into_iter();
     let all: Vec<(Vec<String>, Vec<String>)> = nodes.filter(takes_part).map(addresses).collect();
@@ -528,6 +593,54 @@ mod tests {
         harness.delete::<Service>("default", "old", None);
         harness.settle();
         assert!(has_address(&harness, "new") && has_address(&harness, "near"));
+    }
+
+    #[test]
+    fn a_pod_keeps_its_host_port_from_other_namespaces() {
+        let mut world = World::new();
+        put::<Service>(
+            &mut world,
+            &json!({"metadata": {"namespace": "shop", "name": "web"},
+            "spec": {"type": "LoadBalancer", "ports": [{"port": 443}]}}),
+        );
+        for (name, namespace, protocol) in [("a", "edge", "TCP"), ("bb", "shop", "TCP"), ("ccc", "edge", "UDP")] {
+            put::<Node>(&mut world, &node(name, None, "True"));
+            let port = json!({"containerPort": 8443, "hostPort": 443, "protocol": protocol});
+            put::<Pod>(
+                &mut world,
+                &json!({"metadata": {"namespace": namespace, "name": name},
+                "spec": {"nodeName": name, "containers": [{"name": "main", "ports": [port]}]}}),
+            );
+        }
+        assert_eq!(given(&world).unwrap(), ["10.0.0.2", "10.0.0.3"]);
+    }
+
+    #[test]
+    fn an_older_service_does_not_take_a_port_that_is_in_use() {
+        let mut harness = Harness::with(vec![Box::new(LoadBalancerController)], 1);
+        let ready: Node = decode_value(&node("a", None, "True")).expect("a node").value;
+        harness.put(Box::new(ready));
+        for (name, port) in [("old", 81), ("shop", 80)] {
+            let mut service = mk_service("default", name);
+            let spec = service.spec.as_mut().unwrap();
+            spec.r#type = "LoadBalancer".into();
+            spec.ports = vec![ServicePort {
+                port,
+                node_port: 30_000 + port,
+                ..ServicePort::default()
+            }];
+            harness.create(service);
+            harness.settle();
+            harness.pass_seconds(1);
+        }
+        harness.change::<Service>("default", "old", |service| {
+            service.spec.as_mut().unwrap().ports[0].port = 80;
+        });
+        harness.settle();
+        assert_eq!(
+            ["old", "shop"].map(|name| load_balancer_has_address(harness.get("default", name))),
+            [false, true]
+        );
     }
 
     fn load_balancer_has_address(service: &Service) -> bool {

@@ -1,6 +1,6 @@
 //! Facts about pods.
 
-use std::sync::LazyLock;
+use std::{net::IpAddr, sync::LazyLock};
 
 use trireme_proto::api::{
     core::v1::{Container, ContainerStatus, Pod, PodCondition, PodSpec, PodStatus},
@@ -166,15 +166,28 @@ pub fn restarts(pod: &Pod) -> i64 {
         .sum()
 }
 
-/// Returns the pod's IP addresses. Falls back to the older field `podIP`.
+/// Returns the IP addresses at which others may call the pod. Falls back to the older field `podIP`.
 pub fn addresses(pod: &Pod) -> Vec<&str> {
     let status = status(pod);
     let mut addresses: Vec<&str> = status.pod_ips.iter().map(|entry| entry.ip.as_str()).collect();
     if addresses.is_empty() {
         addresses.push(&status.pod_ip);
     }
-    addresses.retain(|address| !address.is_empty());
+    addresses.retain(|address| is_callable(address, spec(pod).host_network));
     addresses
+}
+
+/// False for an address that has another meaning on each machine; a node can report any. As an endpoint, it would open the
+/// loopback services of all nodes, or make the slice invalid for the other pods.
+fn is_callable(address: &str, uses_host: bool) -> bool {
+    match address.parse::<IpAddr>() {
+        Ok(ip) if ip.is_unspecified() || ip.is_multicast() => false,
+        // Pods of the process runtime have loopback addresses outside 127.0.0.0/16. A local cluster's nodes have 127.0.0.1.
+        Ok(IpAddr::V4(ip)) if ip.is_loopback() => uses_host || ip.octets()[1] != 0,
+        Ok(IpAddr::V4(ip)) => !ip.is_link_local(),
+        Ok(IpAddr::V6(ip)) => !ip.is_loopback() && !ip.is_unicast_link_local() && ip.to_ipv4_mapped().is_none(),
+        Err(_) => false,
+    }
 }
 
 /// Returns the time at which a pod was created or bound, whichever was later, by the servers' clock.
@@ -200,4 +213,28 @@ pub fn life_seconds(pod: &Pod) -> i64 {
 /// Returns the time at which a pod ended, by the servers' clock.
 pub fn ended_at(pod: &Pod) -> Option<Time> {
     began_at(pod).map(|began| times::plus_seconds(began, life_seconds(pod)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reported_address_cannot_lead_to_the_callers_own_machine() {
+        let is_listed = |address: &str, uses_host: bool| {
+            let mut pod = Pod::default();
+            pod.spec.get_or_insert_default().host_network = uses_host;
+            pod.status.get_or_insert_default().pod_ip = address.to_owned();
+            addresses(&pod) == [address]
+        };
+        for address in ["10.64.0.5", "127.8.0.5", "fd00::5"] {
+            assert!(is_listed(address, false), "{address}");
+        }
+        let loopback = ["127.0.0.1", "127.0.0.53", "::1", "::ffff:127.0.0.1"];
+        let others = ["", "x", "0.0.0.0", "::", "169.254.169.254", "fe80::1", "224.0.0.1"];
+        for address in loopback.into_iter().chain(others) {
+            assert!(!is_listed(address, false), "{address}");
+        }
+        assert!(is_listed("127.0.0.1", true));
+    }
 }

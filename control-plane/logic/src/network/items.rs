@@ -203,7 +203,14 @@ fn node(world: &World, node: &Node) -> NetworkNode {
 }
 
 fn service(world: &World, settings: &NetworkSettings, service: &Service) -> NetworkService {
-    let (meta, spec) = (metadata_of(service), service.spec.clone().unwrap_or_default());
+    let (meta, mut spec) = (metadata_of(service), service.spec.clone().unwrap_or_default());
+    let granted = load_balancing::granted_ports(service);
+    if !granted.is_empty() {
+        // A new port can belong to another service, so it waits for the controller.
+        spec.ports.retain(|item| {
+            u16::try_from(item.port).is_ok_and(|number| granted.contains(&(number, protocol(&item.protocol).as_str())))
+        });
+    }
     let is_external_name = spec.r#type == "ExternalName";
     let lost = lost_claims(world, service);
     let affinity = spec
@@ -231,6 +238,7 @@ fn service(world: &World, settings: &NetworkSettings, service: &Service) -> Netw
             Vec::new()
         },
         load_balancer_ips: load_balancer_ips(service, &spec),
+        is_balanced_by_nodes: !granted.is_empty(),
         source_ranges: source_ranges(service, &spec),
         internal_local: spec.internal_traffic_policy.as_deref() == Some("Local"),
         external_local: spec.external_traffic_policy == "Local",

@@ -138,6 +138,19 @@ fn given_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
     ingress.filter_map(|ingress| ingress.ip.parse().ok())
 }
 
+/// Returns the numbers and protocols of the ports that a load balancer has got at the nodes' addresses; none if it has other
+/// addresses. Its status lists them at the first address: the owner of a service can change its ports, but not its status.
+pub(crate) fn granted_ports(service: &Service) -> BTreeSet<(u16, &str)> {
+    let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
+    let first = status
+        .and_then(|status| status.ingress.first())
+        .filter(|_| is_ours(service));
+    let ports = first.into_iter().flat_map(|ingress| &ingress.ports);
+    ports
+        .filter_map(|port| Some((u16::try_from(port.port).ok()?, port.protocol.as_str())))
+        .collect()
+}
+
 /// Returns the services with a load balancer that a change of another one's addresses concerns: those that still need an
 /// address, and those that chose the same one at the same time.
 #[must_use]

@@ -128,6 +128,18 @@ fn pod(name: &str, role: &str, address: &str) -> Json {
 }
 
 #[test]
+fn a_new_port_at_the_nodes_addresses_waits_for_the_controller() {
+    let (mut cluster, mut agent) = (Cluster::default(), Agent::default());
+    cluster.put::<Service>(&json!({"metadata": {"namespace": "shop", "name": "web"},
+        "spec": {"type": "LoadBalancer", "ports": [{"port": 80}, {"port": 443}]},
+        "status": {"loadBalancer": {"ingress": [{"ip": "10.0.0.1", "ports": [{"port": 80, "protocol": "TCP"}]}]}}}));
+    agent.follow(&cluster);
+    let service = agent.service("service/shop/web");
+    assert!(service.is_balanced_by_nodes);
+    assert_eq!(Vec::from_iter(service.ports.iter().map(|port| port.port)), [80]);
+}
+
+#[test]
 fn a_service_arrives_with_its_endpoints() {
     let (mut cluster, mut agent) = (Cluster::default(), Agent::default());
     cluster.put::<Service>(&web("LoadBalancer"));

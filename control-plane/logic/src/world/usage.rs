@@ -203,6 +203,11 @@ impl NodeUsage {
         }
     }
 
+    /// Returns the ports that pods have on this node.
+    pub fn host_ports(&self) -> impl Iterator<Item = &HostPort> {
+        self.host_ports.keys()
+    }
+
     /// True if a pod of this node has a port that conflicts with `wanted`.
     pub fn port_taken(&self, wanted: &HostPort) -> bool {
         let first = HostPort {

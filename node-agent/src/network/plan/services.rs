@@ -73,6 +73,8 @@ pub(crate) struct LocalNodes {
     pub(crate) zones: BTreeSet<String>,
     /// The nodes' primary addresses, at which node ports answer.
     pub(crate) addresses: BTreeSet<IpAddr>,
+    /// All addresses of the nodes, also the external ones.
+    pub(crate) all_addresses: BTreeSet<IpAddr>,
     /// TCP ports of the machine's own programs, which services leave alone.
     pub(crate) host_ports: BTreeSet<u16>,
     /// Ranges of the nodes' pods.
@@ -104,6 +106,10 @@ impl LocalNodes {
                 .into_iter()
                 .filter_map(|is_family| addresses.iter().copied().find(is_family));
             found.addresses.extend(primary);
+            let all = node.addresses.iter().chain(&node.external_addresses);
+            found
+                .all_addresses
+                .extend(all.filter_map(|text| text.parse::<IpAddr>().ok()));
             found.pod_cidrs.extend(range::parse_all(&node.pod_cidrs));
         }
         found
@@ -118,6 +124,23 @@ impl LocalNodes {
         };
         endpoint.node == self.own_name
             || (self.names.contains(&endpoint.node) && endpoint.address.parse::<IpAddr>().is_ok_and(is_here))
+    }
+
+    /// Returns the addresses at which this machine takes the traffic of a load balancer, in ascending order.
+    fn balanced_addresses(&self, service: &NetworkService) -> BTreeSet<IpAddr> {
+        let given = service.load_balancer_ips.iter().filter_map(|text| text.parse().ok());
+        if !service.is_balanced_by_nodes {
+            return given.collect();
+        }
+        let own = given.filter(|address| self.all_addresses.contains(address));
+        // A router often translates an external address into the primary one.
+        let with_primary = |own: IpAddr| {
+            let primary = self.addresses.iter().copied();
+            primary
+                .filter(move |primary| primary.is_ipv4() == own.is_ipv4())
+                .chain([own])
+        };
+        own.flat_map(with_primary).collect()
     }
 
     /// Number of ready endpoints on this machine, which load balancers ask for.
@@ -224,6 +247,7 @@ fn fronts_of_port(
         return Vec::new();
     };
     let node_port = u16::try_from(port.node_port).unwrap_or(0);
+    let balanced = local.balanced_addresses(service);
     let mut fronts = Vec::new();
     for is_ipv4 in [true, false] {
         let choice = Choice::of(service, local, index, is_ipv4);
@@ -270,8 +294,8 @@ fn fronts_of_port(
         }
         // The kernel refuses ranges that overlap.
         let clients = range::outermost(range::parse_all(&service.source_ranges));
-        let of_balancer = of_family(&service.load_balancer_ips).into_iter();
-        let of_balancer = of_balancer.map(|address| front(address, number)).filter(is_free);
+        let of_balancer = balanced.iter().filter(|address| address.is_ipv4() == is_ipv4);
+        let of_balancer = of_balancer.map(|address| front(*address, number)).filter(is_free);
         fronts.extend(of_balancer.map(|front| (front, target(true, &clients))));
         let external = of_family(&service.external_ips).into_iter();
         fronts.extend(external.map(|address| (front(address, number), target(true, &[]))));
@@ -299,7 +323,10 @@ impl Choice {
         let usable = service.endpoints.iter().filter_map(|endpoint| {
             let address: IpAddr = endpoint.address.parse().ok()?;
             let port = u16::try_from(*endpoint.ports.get(index)?).ok()?;
-            (address.is_ipv4() == is_ipv4 && port != 0).then(|| (endpoint, SocketAddr::new(address, port)))
+            // The loopback address of another machine's pod would lead to this machine's own programs.
+            let is_astray = address.is_loopback() && !endpoint.node.is_empty() && !local.has(endpoint);
+            (address.is_ipv4() == is_ipv4 && port != 0 && !is_astray)
+                .then(|| (endpoint, SocketAddr::new(address, port)))
         });
         let usable: Vec<(&NetworkEndpoint, SocketAddr)> = usable.collect();
         let pick = |condition: &dyn Fn(&NetworkEndpoint) -> bool| {
@@ -358,4 +385,49 @@ fn timeouts_of_affinity_have_few_values() {
     let values: BTreeSet<u32> = (1..=86_400).map(round_affinity).collect();
     assert_eq!(values.len(), 256);
     assert_eq!([0, 10, 125, 10_800].map(round_affinity), [0, 10, 130, 10_800]);
+}
+
+#[cfg(test)]
+#[test]
+fn a_node_takes_no_traffic_to_an_address_that_another_one_reports() {
+    let node = |name: &str, internal: &str, external: &str| NetworkNode {
+        name: name.into(),
+        addresses: vec![internal.into()],
+        external_addresses: vec![external.into()],
+        ..NetworkNode::default()
+    };
+    let nodes = [
+        node("own", "10.0.0.1", "192.0.2.1"),
+        node("thief", "10.96.0.7", "192.0.2.2"),
+    ];
+    let nodes = nodes.into_iter().map(|node| (node.name.clone(), node)).collect();
+    let local = LocalNodes::find(&nodes, "own", &BTreeSet::new());
+    for (given, expected) in [
+        (&["10.0.0.1", "10.96.0.7"][..], &["10.0.0.1"][..]),
+        (&["192.0.2.1", "192.0.2.2"], &["10.0.0.1", "192.0.2.1"]),
+        (&["10.96.0.7"], &[]),
+    ] {
+        let service = NetworkService {
+            load_balancer_ips: given.iter().map(ToString::to_string).collect(),
+            is_balanced_by_nodes: true,
+            ..super::cases::service([])
+        };
+        let balanced = fronts(&service, &local).into_iter();
+        let balanced = balanced.filter(|(front, target)| target.is_external && front.port == super::cases::PORT);
+        let taken: Vec<String> = balanced.map(|(front, _)| front.address.to_string()).collect();
+        assert_eq!(taken, expected, "{given:?}");
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_loopback_endpoint_counts_only_on_its_own_machine() {
+    let local = LocalNodes::find(&BTreeMap::new(), "own", &BTreeSet::new());
+    for (node, expected) in [("own", 1), ("", 1), ("thief", 0)] {
+        let service = super::cases::service([NetworkEndpoint {
+            node: node.into(),
+            ..super::cases::endpoint("127.0.0.1")
+        }]);
+        assert_eq!(Choice::of(&service, &local, 0, true).cluster.len(), expected, "{node}");
+    }
 }
