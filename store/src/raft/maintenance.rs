@@ -12,6 +12,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
+use trireme_mvcc::alarm::AlarmKind;
 use trireme_mvcc::command::Command;
 use trireme_mvcc::outcome::Outcome;
 use trireme_proto::release::UNSUPPORTED_VERSION;
@@ -88,11 +89,20 @@ impl MaintenanceTask {
         let node = &self.node;
         let (revision, compacted) = (node.engine.revision(), node.engine.compacted_revision());
         let retention = *node.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut retention = retention.unwrap_or(node.config.retention);
+        if node
+            .engine
+            .alarms()
+            .iter()
+            .any(|alarm| alarm.kind == AlarmKind::NoSpace)
+        {
+            retention = retention.without_space();
+        }
         let expendable = {
             let mut clock = node.history.lock().unwrap_or_else(PoisonError::into_inner);
             let now = Instant::now();
             clock.note(now, revision, compacted);
-            clock.expendable(now, revision, retention.unwrap_or(node.config.retention))
+            clock.expendable(now, revision, retention)
         };
         let leads = node.views.leadership.borrow().is_some();
         let Some(target) = expendable.filter(|target| leads && *target > compacted) else {

@@ -21,6 +21,14 @@ pub struct Retention {
 }
 
 impl Retention {
+    /// Returns the retention while a disk is full. Few large revisions can fill it, and no further one would replace them.
+    pub(crate) const fn without_space(self) -> Self {
+        Self {
+            min_revisions: 0,
+            ..self
+        }
+    }
+
     /// Interval between compactions: short enough for the minimum age to be exact.
     pub(crate) fn look_period(self) -> Duration {
         (self.min_age / 2).clamp(limits::COMPACTION_PERIOD_MIN, limits::COMPACTION_PERIOD)
@@ -130,6 +138,12 @@ mod tests {
         let default = Retention::default();
         check(default, &[(0, 50_000), (600, 50_000)], &[None, None]);
         check(default, &[(0, 150_000), (600, 150_000)], &[None, Some(50_000)]);
+    }
+
+    #[test]
+    fn a_full_disk_keeps_only_young_revisions() {
+        let retention = Retention::default().without_space();
+        check(retention, &[(0, 900), (4, 900), (5, 900)], &[None, None, Some(900)]);
     }
 
     #[test]
