@@ -4,6 +4,7 @@
 //! of the cluster's entry, which other programs ignore.
 
 mod endpoint;
+mod key;
 mod merge;
 mod overrides;
 
@@ -191,7 +192,7 @@ impl Kubeconfig {
                 name: user.to_owned(),
                 user: User {
                     client_certificate_data: STANDARD.encode(&identity.cert_pem),
-                    client_key_data: STANDARD.encode(&identity.key_pem),
+                    client_key_data: key::key_data(&identity.key_pem),
                     ..User::default()
                 },
             }],
@@ -284,7 +285,7 @@ impl Kubeconfig {
         let user = self.users.iter_mut().find(|user| user.name == name);
         user.ok_or_else(|| missing("has no user", &name))?.user = User {
             client_certificate_data: STANDARD.encode(&identity.cert_pem),
-            client_key_data: STANDARD.encode(&identity.key_pem),
+            client_key_data: key::key_data(&identity.key_pem),
             ..User::default()
         };
         Ok(())
