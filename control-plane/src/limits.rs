@@ -33,8 +33,11 @@ pub const REQUEST_MAX_BYTES: usize = 3 << 20;
 /// Largest message that is no stored object, in bytes: the options of a deletion, a scale, a binding, an eviction.
 pub const OPTIONS_MAX_BYTES: usize = 512 << 10;
 
-/// Size of a body in bytes from which a write is computed outside the runtime's worker threads.
-pub const LARGE_WRITE_BYTES: usize = 64 << 10;
+/// Size in bytes from which an object is written or encoded outside the runtime's worker threads.
+pub const LARGE_OBJECT_BYTES: usize = 64 << 10;
+
+/// Bytes that are kept of the message of an error or of one cause. The middle of a longer one is left out.
+pub const ERROR_MESSAGE_MAX_BYTES: usize = 64 << 10;
 
 /// Longest patch in an error message, in bytes.
 pub const PATCH_SHOWN_BYTES: usize = 1 << 10;
@@ -637,6 +640,10 @@ pub const SPDY_STREAMS_DEADLINE: Duration = Duration::from_secs(30);
 /// client, and discards them if that client's next ping meets a closed socket.
 pub const STREAM_CLOSE_PATIENCE: Duration = Duration::from_secs(300);
 
+/// Time in which a command can read the rest of its input after its WebSocket was closed. Clients wait about twice as long for the
+/// answer to their close.
+pub const LAST_INPUT_PATIENCE: Duration = Duration::from_secs(5);
+
 /// Largest WebSocket message of a client, in bytes. A message is held as a whole.
 pub const WEBSOCKET_MESSAGE_MAX_BYTES: usize = 1 << 20;
 /// The same for the standard input of a command. Some clients send a whole file as one message.
@@ -652,6 +659,9 @@ pub const WEBSOCKET_UNSENT_MAX_BYTES: usize = 256 << 10;
 /// Maximum number of logs and streams into pods of one user, or of the accounts of one namespace; the same for their WebSocket and
 /// SPDY connections. All together have [`UNFINISHED_SHARES`] times as many.
 pub const TENANT_STREAMS_MAX: usize = 256;
+/// Maximum number of watches over WebSockets of one user, or of the accounts of one namespace. All together have
+/// [`UNFINISHED_SHARES`] times as many.
+pub const TENANT_WATCH_SOCKETS_MAX: usize = 512;
 
 /// Largest piece of data in one frame of a stream into a pod, in bytes. Clients may send more at a time.
 pub const STREAM_PIECE_MAX_BYTES: usize = 64 << 10;

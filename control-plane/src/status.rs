@@ -10,6 +10,8 @@ use std::{fmt, time::Duration};
 use trireme_logic::{admission::group_resource, field_error::FieldError, kind::KindInfo};
 use trireme_proto::api::meta::v1::{ListMeta, Status, StatusCause, StatusDetails};
 
+use crate::limits;
+
 /// API group of option objects.
 const META_GROUP: &str = "meta.k8s.io";
 
@@ -151,11 +153,22 @@ fn in_words(errors: &[FieldError]) -> String {
     }
 }
 
+/// Leaves out the middle of a message that repeats a long input. The reason follows the input.
+fn shortened(message: String) -> String {
+    if message.len() <= limits::ERROR_MESSAGE_MAX_BYTES {
+        return message;
+    }
+    let half = limits::ERROR_MESSAGE_MAX_BYTES / 2;
+    let start = &message[..message.floor_char_boundary(half)];
+    let end = &message[message.floor_char_boundary(message.len() - half)..];
+    format!("{start}...{end}")
+}
+
 fn causes_of(errors: &[FieldError]) -> Vec<Cause> {
     let cause = |error: &FieldError| Cause {
         reason: error.reason.cause().to_owned(),
         field: error.field.clone(),
-        message: error.message.clone(),
+        message: shortened(error.message.clone()),
     };
     errors.iter().map(cause).collect()
 }
@@ -164,7 +177,7 @@ impl ApiError {
     fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self(Box::new(Inner {
             reason,
-            message: message.into(),
+            message: shortened(message.into()),
             group: "",
             kind: String::new(),
             name: String::new(),
@@ -180,7 +193,7 @@ impl ApiError {
     fn about(mut self, info: &KindInfo, kind: &str, name: &str) -> Self {
         self.0.group = info.group;
         kind.clone_into(&mut self.0.kind);
-        name.clone_into(&mut self.0.name);
+        self.0.name = shortened(name.to_owned());
         self
     }
 
@@ -535,3 +548,23 @@ impl fmt::Debug for ApiError {
 }
 
 impl std::error::Error for ApiError {}
+
+#[cfg(test)]
+mod tests {
+    use trireme_logic::{field_error::FieldErrors, kind::Kind};
+    use trireme_proto::api::core::v1::Pod;
+
+    use super::*;
+
+    #[test]
+    fn a_long_message_keeps_its_start_and_its_reason() {
+        let mut errors = FieldErrors::default();
+        errors.field("patch", |errors| errors.invalid("€".repeat(1 << 20), "does not apply"));
+        let status = ApiError::invalid(&Pod::INFO, "web", &errors.into_errors()).to_status();
+        let details = status.details.unwrap();
+        for message in [&status.message, &details.causes[0].message] {
+            assert!(message.len() < 2 * limits::ERROR_MESSAGE_MAX_BYTES);
+            assert!(message.contains("Invalid value: ") && message.ends_with("does not apply"));
+        }
+    }
+}

@@ -13,7 +13,6 @@ mod explain;
 mod explain_custom;
 mod images;
 mod keys;
-mod large_writes;
 mod logs;
 mod metrics;
 mod proxy;

@@ -12,12 +12,11 @@ use trireme_proto::{
     v1::Encoding,
 };
 
-use super::large_writes;
 use crate::{
     admission::{Decoded, Validation, decode_binding, decode_scale},
-    auth::{RequestInfo, RequestPermit, Subresource},
+    auth::{RequestInfo, RequestPermit, Subresource, Verb},
     limits,
-    registry::{self, Changed, DeleteOptions, Deleted, Eviction, ReadFrom, Registry, Stored},
+    registry::{self, Changed, DeleteOptions, Deleted, Eviction, ReadFrom, Registry, Stored, large_objects},
     status::ApiError,
     trace::record,
 };
@@ -152,7 +151,7 @@ async fn run_write<T>(
 ) -> Result<T, ApiError> {
     require_stored(permit.request())?;
     let _seat = registry.acquire_seat(permit, body_bytes).await?;
-    large_writes::run(body_bytes, write).await
+    large_objects::run(body_bytes, write).await
 }
 
 /// Reads an object or a subresource.
@@ -168,6 +167,28 @@ pub(crate) async fn get(registry: &Registry, permit: &RequestPermit, from: ReadF
     record("revision", || stored.revision());
     note_returned(permit, &stored);
     Ok(Outcome::Object(stored))
+}
+
+/// Encodes the result of a read or write. A read that waits for a processor counts as an unread response of its caller.
+///
+/// # Errors
+/// Those of `work`; `TooManyRequests` if the caller of a read has too many unread responses.
+pub(crate) async fn encode_outcome<T: Send + 'static>(
+    registry: &Registry,
+    permit: &RequestPermit,
+    outcome: Outcome,
+    work: impl FnOnce(&Outcome) -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    let object_bytes = match &outcome {
+        Outcome::Object(stored) => stored.size_bytes(),
+        Outcome::Scale(..) => 0,
+    };
+    let _room = if permit.request().verb() == Verb::Get && !large_objects::stays_on_worker(object_bytes) {
+        registry.room(permit, object_bytes)?
+    } else {
+        None
+    };
+    large_objects::encode(object_bytes, move || work(&outcome)).await
 }
 
 /// Creates an object, binds a pod, or evicts it.
@@ -319,9 +340,8 @@ pub(crate) async fn delete(
     options: &DeleteOptions,
 ) -> Result<Deleted, ApiError> {
     let info = permit.request();
-    require_stored(info)?;
-    let _seat = registry.acquire_seat(permit, 0).await?;
-    registry.delete(permit, info.ops(), info.key(), options).await
+    let write = registry.delete(permit, info.ops(), info.key(), options);
+    run_write(registry, permit, 0, pin!(write)).await
 }
 
 /// Returns an object's metadata as an object of its own.

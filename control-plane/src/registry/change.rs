@@ -18,7 +18,7 @@ use super::{
     Registry, Stored, at_revision,
     charge::add_charges,
     claims::{ClaimContext, add_claims},
-    object_range, put,
+    large_objects, object_range, put,
     stored::{encode, encode_deleted},
 };
 use crate::{
@@ -141,6 +141,7 @@ impl Registry {
     ) -> Result<Changed, ApiError> {
         let missing = || ApiError::not_found(ops.info(), &key.name);
         let mut reading = self.read_for_change(ops, key).await?.ok_or_else(missing)?;
+        large_objects::note_changed(reading.stored.size_bytes()).await;
         let mut was_overtaken = false;
         let mut context = self.claim_context(ops, false).await?;
         let is_converted = ops.info().is_custom() && attempts.is_converted(permit);

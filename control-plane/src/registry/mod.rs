@@ -28,6 +28,7 @@ mod find;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
 mod history;
+pub(crate) mod large_objects;
 mod list;
 mod list_admission;
 mod migrate;

@@ -129,6 +129,11 @@ impl Stored {
         self.revision
     }
 
+    /// Returns the stored size in bytes.
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.value.len()
+    }
+
     pub(super) fn value(&self) -> &Bytes {
         &self.value
     }

@@ -85,6 +85,11 @@ impl Registry {
 }
 
 impl WatchTicket {
+    /// Returns the slot of the starting watch. The watch holds on to it while its first object waits to be encoded.
+    pub(crate) fn starting(&self) -> Weak<Slot> {
+        self.0.as_ref().map_or_else(Weak::new, |watch| watch.slot.clone())
+    }
+
     /// Counts the watch whenever one of its pieces is not sent yet.
     pub(crate) fn count<E: 'static>(
         self,

@@ -41,7 +41,7 @@ use crate::{
     },
     limits,
     nodes::{NodeAccess, ResourceMetrics},
-    registry::{self, DeleteOptions, Propagation, ReadFrom, Registry, Selection},
+    registry::{self, DeleteOptions, Propagation, ReadFrom, Registry, Selection, large_objects},
     status::ApiError,
 };
 
@@ -161,7 +161,20 @@ impl ResourcesService {
             return Err(ApiError::method_not_allowed("pods/log is no object; call Logs"));
         }
         let from = ReadFrom::parse(&request.resource_version)?;
-        answer.outcome(&verbs::get(&self.registry, permit, from).await?, Vec::new())
+        let outcome = verbs::get(&self.registry, permit, from).await?;
+        self.item_of(permit, answer, outcome, Vec::new()).await
+    }
+
+    /// Encodes the result of a read or write.
+    async fn item_of(
+        &self,
+        permit: &RequestPermit,
+        answer: ItemFormat,
+        outcome: Outcome,
+        warnings: Vec<String>,
+    ) -> Result<Item, ApiError> {
+        let encode = move |outcome: &Outcome| answer.outcome(outcome, warnings);
+        verbs::encode_outcome(&self.registry, permit, outcome, encode).await
     }
 
     async fn list_items(
@@ -189,15 +202,15 @@ impl ResourcesService {
             from: ReadFrom::parse(&request.resource_version)?,
         };
         let page = self.registry.list(permit, info.ops(), &list).await?;
-        let mut items = Vec::with_capacity(page.items.len());
-        for chunk in page.items.chunks(limits::ENCODE_CHUNK_ITEMS) {
-            if !items.is_empty() {
+        let mut items: Vec<Item> = Vec::with_capacity(page.items.len());
+        for stored in page.items {
+            if !items.is_empty() && items.len().is_multiple_of(limits::ENCODE_CHUNK_ITEMS) {
                 // Let other tasks of this thread run.
                 tokio::task::yield_now().await;
             }
-            for stored in chunk {
-                items.push(answer.item(stored)?);
-            }
+            let (format, object_bytes) = (answer.clone(), stored.size_bytes());
+            let item = large_objects::encode(object_bytes, move || format.item(&stored)).await?;
+            items.push(item);
         }
         let response = ListResponse {
             items,
@@ -228,10 +241,10 @@ impl ResourcesService {
             return answer.unstored(&token, warnings);
         }
         let written = verbs::create(&self.registry, permit, sent, options).await?;
-        match (permit.request().subresource(), &written.outcome) {
+        match (permit.request().subresource(), written.outcome) {
             // The permission for these does not include the pod.
-            (Subresource::Binding | Subresource::Eviction, Outcome::Object(pod)) => Ok(item::without_object(pod)),
-            _ => answer.outcome(&written.outcome, written.warnings),
+            (Subresource::Binding | Subresource::Eviction, Outcome::Object(pod)) => Ok(item::without_object(&pod)),
+            (_, outcome) => self.item_of(permit, answer, outcome, written.warnings).await,
         }
     }
 
@@ -242,7 +255,7 @@ impl ResourcesService {
             options(request.dry_run, request.field_validation)?,
         );
         let (written, _) = verbs::update(&self.registry, permit, sent, options).await?;
-        answer.outcome(&written.outcome, written.warnings)
+        self.item_of(permit, answer, written.outcome, written.warnings).await
     }
 
     async fn patch_item(&self, permit: &RequestPermit, request: PatchRequest) -> Result<Item, ApiError> {
@@ -257,14 +270,14 @@ impl ResourcesService {
         refuse_force(request.force)?;
         let options = options(request.dry_run, request.field_validation)?;
         let written = verbs::patch(&self.registry, permit, patch_type, request.patch, options).await?;
-        answer.outcome(&written.outcome, written.warnings)
+        self.item_of(permit, answer, written.outcome, written.warnings).await
     }
 
     async fn apply_item(&self, permit: &RequestPermit, request: PatchRequest) -> Result<Item, ApiError> {
         let answer = self.answer(request.encoding, request.view)?;
         let options = options(request.dry_run, request.field_validation)?;
         let (written, _) = verbs::apply(&self.registry, permit, request.patch, request.force, options).await?;
-        answer.outcome(&written.outcome, written.warnings)
+        self.item_of(permit, answer, written.outcome, written.warnings).await
     }
 
     async fn delete_item(&self, permit: &RequestPermit, request: DeleteRequest) -> Result<DeleteResponse, ApiError> {

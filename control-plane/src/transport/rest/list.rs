@@ -26,7 +26,7 @@ use super::{
 use crate::{
     auth::RequestPermit,
     limits,
-    registry::{ListAhead, ListEnd, ObjectList, Stored},
+    registry::{ListAhead, ListEnd, ObjectList, Stored, large_objects},
     status::ApiError,
 };
 
@@ -146,7 +146,10 @@ impl Writing {
         piece.append(&mut self.begun);
         while piece.len() < limits::RESPONSE_PIECE_BYTES && !self.is_over {
             if let Some(stored) = self.read.pop_front() {
-                self.write(&stored, &mut piece)?;
+                let (form, is_first) = (self.form.clone(), std::mem::take(&mut self.is_first));
+                let object_bytes = stored.size_bytes();
+                let encode = move || Self::write(&form, &stored, is_first, &mut piece).map(|()| piece);
+                piece = large_objects::encode(object_bytes, encode).await?;
             } else if self.end().is_none() && !piece.is_empty() {
                 // Send what is ready before waiting for more.
                 break;
@@ -165,11 +168,10 @@ impl Writing {
         Ok((!piece.is_empty()).then(|| piece.into()))
     }
 
-    fn write(&mut self, stored: &Stored, piece: &mut Vec<u8>) -> Result<(), ApiError> {
-        let is_first = std::mem::take(&mut self.is_first);
-        match self.form.accepted.format {
+    fn write(form: &Form, stored: &Stored, is_first: bool, piece: &mut Vec<u8>) -> Result<(), ApiError> {
+        match form.accepted.format {
             Format::Protobuf => {
-                let item = self.form.item(stored)?;
+                let item = form.item(stored)?;
                 encode_key(ITEMS_TAG, WireType::LengthDelimited, piece);
                 encode_varint(item.len() as u64, piece);
                 piece.extend_from_slice(&item);
@@ -178,13 +180,13 @@ impl Writing {
                 if !is_first {
                     piece.push(b',');
                 }
-                self.form.write_item(stored, piece)?;
+                form.write_item(stored, piece)?;
             }
             Format::Yaml => {
                 if is_first {
                     piece.extend_from_slice(b"\n");
                 }
-                push_item(&yaml::write(&self.form.item(stored)?)?, piece);
+                push_item(&yaml::write(&form.item(stored)?)?, piece);
             }
         }
         Ok(())

@@ -200,7 +200,7 @@ impl RestService {
         let form = self.form(asked, AnswerOf::One)?;
         let from = ReadFrom::parse(asked.query.get("resourceVersion"))?;
         let outcome = verbs::get(&self.registry, &asked.permit, from).await?;
-        self.shown(asked, &form, StatusCode::OK, &outcome)
+        self.shown(asked, &form, StatusCode::OK, outcome).await
     }
 
     async fn log(&self, asked: &Asked<'_>) -> Result<Response, ApiError> {
@@ -241,7 +241,7 @@ impl RestService {
         }
         let object = found.into_iter().next();
         let outcome = Outcome::Object(object.ok_or_else(|| ApiError::internal("a get found nothing"))?);
-        self.shown(asked, &form, StatusCode::OK, &outcome)
+        self.shown(asked, &form, StatusCode::OK, outcome).await
     }
 
     async fn watch(&self, asked: &Asked<'_>) -> Result<Response, ApiError> {
@@ -251,7 +251,16 @@ impl RestService {
         let (kind, wanted) = (asked.permit.request().kind(), ListOptions::selectors(&asked.query));
         let selection = Selection::parse_for_watch(kind, &wanted.label_selector, &wanted.field_selector)?;
         let pieces = watch::pieces(&self.registry, &asked.permit, selection, &options, form).await?;
-        Ok(answer::events(format, pieces))
+        match streams::websocket_offer(&asked.parts.headers) {
+            Some(offer) => streams::send_events(
+                asked,
+                &offer,
+                format,
+                pieces,
+                asked.permit.end(self.environment().now()),
+            ),
+            None => Ok(answer::events(format, pieces)),
+        }
     }
 
     fn form(&self, asked: &Asked<'_>, of: AnswerOf) -> Result<Form, ApiError> {
@@ -269,9 +278,19 @@ impl RestService {
     }
 
     /// Builds a response with one object, and its memory reservation.
-    fn shown(&self, asked: &Asked<'_>, form: &Form, code: StatusCode, outcome: &Outcome) -> Result<Response, ApiError> {
-        let body = form.whole(Shown::from(outcome), true)?;
-        let mut response = asked.response_options.whole(code, form.accepted.format, body)?;
+    async fn shown(
+        &self,
+        asked: &Asked<'_>,
+        form: &Form,
+        code: StatusCode,
+        outcome: Outcome,
+    ) -> Result<Response, ApiError> {
+        let (form, options) = (form.clone(), asked.response_options);
+        let encode = move |outcome: &Outcome| {
+            let body = form.whole(Shown::from(outcome), true)?;
+            options.whole(code, form.accepted.format, body)
+        };
+        let mut response = verbs::encode_outcome(&self.registry, &asked.permit, outcome, encode).await?;
         // Indentation can make an object many times larger.
         let bytes = hyper::body::Body::size_hint(response.body()).lower() as usize;
         let room = self.registry.room(&asked.permit, bytes)?;

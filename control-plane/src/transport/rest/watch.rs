@@ -1,6 +1,10 @@
 //! Streams a watch, one frame per event. The client's reading pulls them, so a slow client delays no other.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{
+    pin::Pin,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -17,10 +21,11 @@ use super::{
     query::{WatchOptions, WatchStart},
 };
 use crate::{
-    auth::RequestPermit,
+    auth::{RequestPermit, Slot},
     limits,
     registry::{
         ApiKind, EncodingKey, ObjectWatch, Registry, Selection, Stored, WatchChange, WatchObject, WatchRequest,
+        large_objects,
     },
     status::{ApiError, Reason},
     transport::frames::Frames,
@@ -32,6 +37,8 @@ const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 /// State of a running stream.
 struct Watching {
     watch: ObjectWatch,
+    /// Counts the watch as starting.
+    starting: Weak<Slot>,
     form: Form,
     ops: &'static dyn KindOps,
     /// True if the end of the initial objects was sent.
@@ -71,6 +78,7 @@ pub(super) async fn pieces(
     // Boxed, because the state moves with every event.
     let watching = Box::new(Watching {
         watch,
+        starting: ticket.starting(),
         form,
         ops: permit.request().ops(),
         is_end_told: matches!(options.start, WatchStart::Present { is_told: true, .. }),
@@ -134,7 +142,11 @@ impl Watching {
                     break;
                 }
             };
-            match change.and_then(|change| self.frame(change)) {
+            let frame = match change {
+                Ok(change) => self.frame(change).await,
+                Err(error) => Err(error),
+            };
+            match frame {
                 Ok(frame) => piece.add(frame),
                 Err(error) => {
                     self.is_over = true;
@@ -154,7 +166,7 @@ impl Watching {
     }
 
     /// Encodes an event. Returns nothing for events that clients must not see.
-    fn frame(&mut self, change: WatchChange) -> Result<Bytes, ApiError> {
+    async fn frame(&mut self, change: WatchChange) -> Result<Bytes, ApiError> {
         let (event, told) = match change {
             WatchChange::Added(told) => ("ADDED", told),
             WatchChange::Modified(told) => ("MODIFIED", told),
@@ -172,7 +184,9 @@ impl Watching {
             }
         };
         let columns_wanted = std::mem::take(&mut self.is_first);
-        told_frame(&self.form, event, &told, columns_wanted)
+        let _starting = self.starting.upgrade();
+        let (form, object_bytes) = (self.form.clone(), told.size_bytes());
+        large_objects::encode(object_bytes, move || told_frame(&form, event, &told, columns_wanted)).await
     }
 }
 

@@ -73,7 +73,7 @@ impl RestService {
             return success(asked.parts, asked.response_options, StatusCode::CREATED, None);
         }
         let warnings = [document.warnings, written.warnings].concat();
-        let mut response = self.shown(asked, &form, StatusCode::CREATED, &written.outcome)?;
+        let mut response = self.shown(asked, &form, StatusCode::CREATED, written.outcome).await?;
         warn(&mut response, &warnings);
         Ok(response)
     }
@@ -85,7 +85,7 @@ impl RestService {
         let (written, created) = verbs::update(&self.registry, &asked.permit, document.sent, plain(&options)).await?;
         let warnings = [document.warnings, written.warnings].concat();
         let code = if created { StatusCode::CREATED } else { StatusCode::OK };
-        let mut response = self.shown(asked, &form, code, &written.outcome)?;
+        let mut response = self.shown(asked, &form, code, written.outcome).await?;
         warn(&mut response, &warnings);
         Ok(response)
     }
@@ -104,7 +104,7 @@ impl RestService {
         let patch = body::read(body).await?;
         let Written { outcome, warnings } =
             verbs::patch(&self.registry, &asked.permit, patch_type, patch, plain(&options)).await?;
-        let mut response = self.shown(asked, &form, StatusCode::OK, &outcome)?;
+        let mut response = self.shown(asked, &form, StatusCode::OK, outcome).await?;
         warn(&mut response, &warnings);
         Ok(response)
     }
@@ -115,7 +115,7 @@ impl RestService {
         let (registry, permit, config) = (&self.registry, &asked.permit, Bytes::from(read.json));
         let (written, created) = verbs::apply(registry, permit, config, options.force, plain(&options)).await?;
         let code = if created { StatusCode::CREATED } else { StatusCode::OK };
-        let mut response = self.shown(asked, form, code, &written.outcome)?;
+        let mut response = self.shown(asked, form, code, written.outcome).await?;
         warn(&mut response, &[read.warnings, written.warnings].concat());
         Ok(response)
     }
@@ -193,7 +193,7 @@ impl RestService {
             };
             return success(asked.parts, asked.response_options, code, Some(details));
         }
-        self.shown(asked, &form, code, &Outcome::Object(stored))
+        self.shown(asked, &form, code, Outcome::Object(stored)).await
     }
 
     pub(super) async fn delete_collection(&self, asked: &Asked<'_>, body: &mut Body) -> Result<Response, ApiError> {

@@ -1,7 +1,7 @@
 //! Produces the frames of a gRPC watch. The client's reading pulls them, so a slow client delays no other and fills no
 //! queue.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream::BoxStream};
@@ -11,8 +11,8 @@ use trireme_proto::v1::{WatchEvent, WatchRequest, watch_event::Type};
 
 use super::{item::ItemFormat, watch_wire::frame};
 use crate::{
-    auth::RequestPermit,
-    registry::{self, ObjectWatch, Registry, Selection, WatchChange},
+    auth::{RequestPermit, Slot},
+    registry::{self, ObjectWatch, Registry, Selection, WatchChange, large_objects},
     status::ApiError,
     transport::frames::Frames,
 };
@@ -20,6 +20,8 @@ use crate::{
 /// State of a running stream.
 struct Watching {
     watch: ObjectWatch,
+    /// Counts the watch as starting.
+    starting: Weak<Slot>,
     answer: ItemFormat,
     info: &'static KindInfo,
     first: bool,
@@ -49,6 +51,7 @@ pub(super) async fn watch(
     // Boxed, because the state moves with every event.
     let watching = Box::new(Watching {
         watch,
+        starting: ticket.starting(),
         answer,
         info: info.kind(),
         first: true,
@@ -70,14 +73,15 @@ impl Watching {
         let mut frames = Frames::default();
         loop {
             let change = self.watch.next().await?;
-            frames.add(self.frame(&change)?);
+            let frame = self.frame(change).await?;
+            frames.add(frame);
             if !self.watch.has_pending() || frames.are_enough() {
                 return Ok(frames.into_bytes());
             }
         }
     }
 
-    fn frame(&mut self, change: &WatchChange) -> Result<Bytes, ApiError> {
+    async fn frame(&mut self, change: WatchChange) -> Result<Bytes, ApiError> {
         let (happened, told) = match change {
             WatchChange::Added(told) => (Type::Added, told),
             WatchChange::Modified(told) => (Type::Modified, told),
@@ -88,8 +92,8 @@ impl Watching {
             } => {
                 return frame(&WatchEvent {
                     r#type: Type::Bookmark as i32,
-                    revision: *revision,
-                    initial_events_end: *initial_events_end,
+                    revision,
+                    initial_events_end,
                     ..WatchEvent::default()
                 });
             }
@@ -99,6 +103,8 @@ impl Watching {
         } else {
             Vec::new()
         };
-        self.answer.event(happened, told, columns)
+        let _starting = self.starting.upgrade();
+        let (answer, object_bytes) = (self.answer.clone(), told.size_bytes());
+        large_objects::encode(object_bytes, move || answer.event(happened, &told, columns)).await
     }
 }

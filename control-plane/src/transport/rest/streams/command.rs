@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{SinkExt, StreamExt};
+use futures::{SinkExt, StreamExt, future::join};
 use serde::Deserialize;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -122,7 +122,9 @@ pub(super) async fn over_websocket(
     budget: Arc<Budget>,
 ) {
     let (mut sink, mut messages) = websocket(connection, limits::WEBSOCKET_INPUT_MAX_BYTES, budget).await;
-    let NodeStream { sender, mut frames } = node;
+    let NodeStream { sender, frames } = node;
+    let mut frames = frames.fuse();
+    let mut has_input = false;
     let output = async {
         // Some clients wait for a first message.
         sink.send(protocol.encode(channels::STDOUT, b"")).await?;
@@ -135,13 +137,21 @@ pub(super) async fn over_websocket(
     };
     let input = async {
         // Continue after the command has ended: unread data would destroy the end of the output on its way.
-        while let Some(message) = messages.receive().await {
+        while let Some(message) = messages.receive().await.filter(|message| !message.is_close()) {
             for frame in protocol.decode(message).map(to_node).unwrap_or_default() {
+                has_input |= matches!(frame.frame, Some(Frame::Data(_)));
                 let _ = sender.send(frame).await;
             }
         }
     };
     until_closed(output, input).await;
+    // Before version 5, closing is the only way to end the input. Clients copy files so, and expect all of it to arrive.
+    if has_input && !protocol.can_close {
+        let end = sender.send(framed(Frame::End(StreamChannel::Stdin.into())));
+        let _ = timeout(limits::LAST_INPUT_PATIENCE, join(end, frames.count())).await;
+    }
+    // Reading sends the answer to the client's close.
+    let _ = timeout(limits::LAST_INPUT_PATIENCE, messages.receive()).await;
 }
 
 /// Runs both directions. After the output, reads the rest of the input for a moment. Input that ends first means that the
@@ -284,7 +294,40 @@ pub(super) async fn over_spdy(
 
 #[cfg(test)]
 mod tests {
+    use tokio_stream::wrappers::ReceiverStream;
+    use tokio_tungstenite::{WebSocketStream, tungstenite::protocol::Role};
+
     use super::*;
+
+    #[tokio::test]
+    async fn an_old_client_ends_its_input_by_closing() {
+        let (near, far) = tokio::io::duplex(limits::STREAM_PIECE_MAX_BYTES);
+        let (sender, mut input) = mpsc::channel(1);
+        let (output, frames) = mpsc::channel::<Frame>(1);
+        let frames = ReceiverStream::new(frames).boxed();
+        let protocol = ChannelProtocol::of(Some("v4.channel.k8s.io"));
+        let server = over_websocket(far, protocol, NodeStream { sender, frames }, Budget::new(1));
+        let others = async move {
+            let mut client = WebSocketStream::from_raw_socket(near, Role::Client, None).await;
+            client
+                .send(protocol.encode(channels::STDIN, b"hi"))
+                .await
+                .expect("sent");
+            client.send(goodbye()).await.expect("sent");
+            assert_eq!(
+                input.recv().await,
+                pieces(StreamChannel::Stdin, Bytes::from("hi")).next()
+            );
+            assert_eq!(
+                input.recv().await,
+                Some(framed(Frame::End(StreamChannel::Stdin.into())))
+            );
+            assert!(!output.is_closed(), "the command still runs");
+            drop(output);
+            while !client.next().await.expect("open").expect("a message").is_close() {}
+        };
+        join(server, others).await;
+    }
 
     #[test]
     fn large_pieces_are_split() {

@@ -1,5 +1,5 @@
-//! Serves `exec`, `attach` and `port-forward`: requests whose connection becomes a stream into a pod. Logs can be read over a
-//! WebSocket, too.
+//! Serves `exec`, `attach` and `port-forward`: requests whose connection becomes a stream into a pod. Logs and watches can be
+//! read over a WebSocket, too.
 //!
 //! Clients speak several protocols on the connection. [`upgrade`] finds out which; [`channels`] has the messages of
 //! WebSocket clients. All of them become frames on one [`NodeStream`](crate::nodes::NodeStream) per command or forwarded
@@ -7,6 +7,7 @@
 
 mod channels;
 mod command;
+mod events;
 mod log;
 mod outcome;
 mod ports;
@@ -26,11 +27,11 @@ use self::{
     log::LogProtocol,
     upgrade::{Offer, choose},
 };
-use super::{Asked, RestService, logs::LogPieces, query::Query};
+use super::{Asked, RestService, answer::Pieces, logs::LogPieces, negotiate::Format, query::Query};
 use crate::{
     auth::{Budget, CallerBudgets, PermissionEnd, RawRequest, RequestPermit, Slot, Subresource, Verb},
     handlers::{PodOnNode, PodPorts, admit_stream, review_connection},
-    limits::{TENANT_STREAMS_MAX, TENANT_WEBSOCKET_BYTES, UNFINISHED_SHARES},
+    limits::{BODY_RETRY, TENANT_STREAMS_MAX, TENANT_WATCH_SOCKETS_MAX, TENANT_WEBSOCKET_BYTES, UNFINISHED_SHARES},
     status::ApiError,
     transport::handover::{Handover, Taken},
 };
@@ -41,6 +42,14 @@ const PORT_FORWARD: &str = "portforward.k8s.io";
 /// Counts the connections that were taken over.
 static CONNECTIONS: LazyLock<CallerBudgets> =
     LazyLock::new(|| CallerBudgets::new(TENANT_STREAMS_MAX, Some(UNFINISHED_SHARES * TENANT_STREAMS_MAX)));
+
+/// Counts the WebSockets of watches. They stay open for long, so they do not take the room of streams into pods.
+static WATCHES: LazyLock<CallerBudgets> = LazyLock::new(|| {
+    CallerBudgets::new(
+        TENANT_WATCH_SOCKETS_MAX,
+        Some(UNFINISHED_SHARES * TENANT_WATCH_SOCKETS_MAX),
+    )
+});
 
 /// Counts the bytes of large WebSocket messages.
 static MESSAGES: LazyLock<CallerBudgets> =
@@ -161,6 +170,26 @@ pub(super) fn send_log(
     let budget = message_budget(asked);
     take_over(asked, offer, chosen, end, slot, move |connection| {
         log::over_websocket(connection, protocol, pieces, budget)
+    })
+}
+
+/// Sends a watch as messages of a WebSocket.
+pub(super) fn send_events(
+    asked: &Asked<'_>,
+    offer: &Offer,
+    format: Format,
+    pieces: Pieces,
+    end: PermissionEnd,
+) -> Result<Response, ApiError> {
+    let (Offer::WebSocket { protocols, .. } | Offer::Spdy { protocols }) = offer;
+    // As in Kubernetes, a subprotocol changes nothing. Browsers name one only beside their token.
+    let chosen = protocols.first().map(String::as_str);
+    let message = "too many requests: too many watches over WebSockets are open; close some";
+    let slot = WATCHES.of_tenant(asked.permit.identity()).slot();
+    let slot = slot.ok_or_else(|| ApiError::too_many_requests(message, BODY_RETRY))?;
+    let budget = message_budget(asked);
+    take_over(asked, offer, chosen, end, slot, move |connection| {
+        events::over_websocket(connection, format, pieces, budget)
     })
 }
 

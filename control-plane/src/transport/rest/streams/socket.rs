@@ -44,6 +44,8 @@ pub(super) struct Metered<C> {
     budget: Arc<Budget>,
     /// One for each [`WEBSOCKET_STEP_BYTES`] after the first.
     steps: Vec<Slot>,
+    /// Bytes of the present write that wait for their flush.
+    unflushed: usize,
 }
 
 /// Messages of a client.
@@ -70,6 +72,7 @@ pub(super) async fn websocket<C: AsyncRead + AsyncWrite + Unpin>(
         unfinished: Arc::clone(&unfinished),
         budget,
         steps: Vec::new(),
+        unflushed: 0,
     };
     let socket = WebSocketStream::from_raw_socket(metered, Role::Server, Some(config)).await;
     let (sink, stream) = socket.split();
@@ -111,8 +114,14 @@ impl<C: AsyncRead + Unpin> AsyncRead for Metered<C> {
 }
 
 impl<C: AsyncWrite + Unpin> AsyncWrite for Metered<C> {
+    /// Flushes, too: the library does not flush its answer to a client's close. It repeats a pending write with the same start.
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().connection).poll_write(context, bytes)
+        let this = self.get_mut();
+        if this.unflushed == 0 {
+            this.unflushed = ready!(Pin::new(&mut this.connection).poll_write(context, bytes))?;
+        }
+        ready!(Pin::new(&mut this.connection).poll_flush(context))?;
+        Poll::Ready(Ok(std::mem::take(&mut this.unflushed)))
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -144,5 +153,16 @@ mod tests {
         }
         drop((sink, messages));
         assert!(budget.slot().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_close_is_answered_through_a_buffer() {
+        let (near, far) = tokio::io::duplex(BUFFER_BYTES);
+        let mut client = WebSocketStream::from_raw_socket(near, Role::Client, None).await;
+        let (sink, mut messages) = websocket(tokio::io::BufWriter::new(far), BUFFER_BYTES, Budget::new(1)).await;
+        client.send(Message::Close(None)).await.expect("sent");
+        while messages.receive().await.is_some() {}
+        drop((sink, messages));
+        assert!(client.next().await.expect("open").expect("an answer").is_close());
     }
 }

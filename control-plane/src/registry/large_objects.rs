@@ -1,0 +1,151 @@
+//! Computes large writes and encodes large objects outside the runtime's worker threads.
+//!
+//! Decoding, patching, validating and encoding do not yield. A worker that does this for long can delay all connections, because
+//! the idle workers may sleep and leave the sockets unpolled.
+
+use std::{
+    cell::Cell, future::poll_fn, num::NonZero, pin::Pin, sync::LazyLock, task::Poll, thread::available_parallelism,
+};
+
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    sync::Semaphore,
+    task::{JoinSet, block_in_place, yield_now},
+};
+
+use crate::{limits, status::ApiError};
+
+/// One permit for each processor. A write holds it only while it computes, not while it waits for a webhook or the store.
+static PROCESSORS: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, NonZero::get)));
+
+tokio::task_local! {
+    /// True if the body of the running write is large, or the object that it changes.
+    static IS_LARGE: Cell<bool>;
+}
+
+/// Runs a write. While a large one computes, another thread takes over the tasks of its worker.
+pub(crate) async fn run<F: Future>(body_bytes: usize, mut write: Pin<&mut F>) -> F::Output {
+    let steps = async move {
+        loop {
+            let is_large = IS_LARGE.with(Cell::get);
+            let polled = if is_large {
+                let _permit = PROCESSORS.acquire().await;
+                poll_fn(|context| Poll::Ready(block_in_place(|| write.as_mut().poll(context)))).await
+            } else {
+                poll_fn(|context| Poll::Ready(write.as_mut().poll(context))).await
+            };
+            if let Poll::Ready(output) = polled {
+                return output;
+            }
+            // The write has the task's waker.
+            futures::pending!();
+        }
+    };
+    let is_large = Cell::new(!stays_on_worker(body_bytes));
+    IS_LARGE.scope(is_large, steps).await
+}
+
+/// Makes the running write a large one if it changes a large object. Does nothing outside of [`run`].
+pub(super) async fn note_changed(object_bytes: usize) {
+    let became_large = !stays_on_worker(object_bytes) && IS_LARGE.try_with(|flag| !flag.replace(true)).unwrap_or(false);
+    if became_large {
+        yield_now().await;
+    }
+}
+
+/// Encodes an object of this stored size.
+///
+/// # Errors
+/// Those of `work`.
+pub(crate) async fn encode<T: Send + 'static>(
+    object_bytes: usize,
+    work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    if stays_on_worker(object_bytes) {
+        return work();
+    }
+    // A response that its client does not read is not polled, and would keep its permit. So a task of its own waits for the
+    // permit. It is aborted with the set.
+    let mut task = JoinSet::new();
+    task.spawn(async move {
+        let _permit = PROCESSORS.acquire().await;
+        block_in_place(work)
+    });
+    match task.join_next().await {
+        Some(Ok(encoded)) => encoded,
+        Some(Err(_)) | None => Err(ApiError::internal("the encoding of an object was interrupted")),
+    }
+}
+
+/// Returns true if work on so many bytes needs no other thread.
+pub(crate) fn stays_on_worker(bytes: usize) -> bool {
+    // A simulation has only one thread.
+    bytes < limits::LARGE_OBJECT_BYTES || Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_while_a_large_write_computes() {
+        let (resume, resumed) = oneshot::channel();
+        let (finish, finished) = std::sync::mpsc::channel();
+        let (report, reported) = oneshot::channel();
+        let write = async move {
+            tokio::spawn(async move { resume.send(()).unwrap() });
+            resumed.await.unwrap();
+            report.send(()).unwrap();
+            finished.recv().unwrap();
+        };
+        let writing = tokio::spawn(async move {
+            let write = pin!(write);
+            run(limits::LARGE_OBJECT_BYTES, write).await;
+        });
+        reported.await.unwrap();
+        tokio::spawn(async move { finish.send(()).unwrap() });
+        writing.await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_while_a_large_object_is_encoded() {
+        let (finish, finished) = std::sync::mpsc::channel();
+        let (report, reported) = oneshot::channel();
+        let encoding = tokio::spawn(encode(limits::LARGE_OBJECT_BYTES, move || {
+            report.send(()).unwrap();
+            Ok(finished.recv().unwrap())
+        }));
+        reported.await.unwrap();
+        tokio::spawn(async move { finish.send(7_u8).unwrap() });
+        assert_eq!(encoding.await.unwrap().unwrap(), 7_u8);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_while_a_small_write_changes_a_large_object() {
+        let (finish, finished) = std::sync::mpsc::channel();
+        let (report, reported) = oneshot::channel();
+        let write = async move {
+            note_changed(limits::LARGE_OBJECT_BYTES).await;
+            report.send(()).unwrap();
+            finished.recv().unwrap();
+        };
+        let writing = tokio::spawn(async move {
+            let write = pin!(write);
+            run(0, write).await;
+        });
+        reported.await.unwrap();
+        tokio::spawn(async move { finish.send(()).unwrap() });
+        writing.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_runtime_with_one_thread_computes_in_place() {
+        let write = pin!(async { 7 });
+        assert_eq!(run(limits::LARGE_OBJECT_BYTES, write).await, 7);
+    }
+}
