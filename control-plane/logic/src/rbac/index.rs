@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
 };
 
@@ -75,14 +76,10 @@ impl std::fmt::Display for Grant<'_> {
     }
 }
 
-/// Bindings of one subject.
+/// Bindings of one subject, sorted by namespace. Those for the whole cluster have none. One binding can have tens of thousands of
+/// subjects, and a map would take 600 bytes more for each.
 #[derive(Debug, Default)]
-struct Bindings {
-    /// For the whole cluster.
-    cluster: Vec<Binding>,
-    /// By namespace.
-    namespaced: BTreeMap<String, Vec<Binding>>,
-}
+struct Bindings(Vec<Binding>);
 
 #[derive(Debug)]
 struct Binding {
@@ -317,14 +314,7 @@ impl RbacIndex {
                 key: Arc::clone(&shared),
                 role: id,
             };
-            match key.namespace.as_str() {
-                "" => bindings.cluster.push(binding),
-                namespace => bindings
-                    .namespaced
-                    .entry(namespace.to_owned())
-                    .or_default()
-                    .push(binding),
-            }
+            bindings.add(binding);
         }
         self.forget_unused(id);
     }
@@ -336,7 +326,7 @@ impl RbacIndex {
                 continue;
             };
             let removed = bindings.remove(key);
-            if bindings.cluster.is_empty() && bindings.namespaced.is_empty() {
+            if bindings.0.is_empty() {
                 by_name.remove(&name);
             }
             for role in removed {
@@ -355,27 +345,38 @@ impl RbacIndex {
 }
 
 impl Bindings {
+    /// Returns the places of the bindings that are in exactly this namespace.
+    fn places(&self, namespace: &str) -> Range<usize> {
+        let start = self
+            .0
+            .partition_point(|binding| binding.key.namespace.as_str() < namespace);
+        let end = self
+            .0
+            .partition_point(|binding| binding.key.namespace.as_str() <= namespace);
+        start..end
+    }
+
     fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = &Binding> {
         let own = if namespace.is_empty() {
-            None
+            0..0
         } else {
-            self.namespaced.get(namespace)
+            self.places(namespace)
         };
-        self.cluster.iter().chain(own.into_iter().flatten())
+        self.0[self.places("")].iter().chain(&self.0[own])
+    }
+
+    fn add(&mut self, binding: Binding) {
+        // Most subjects have one binding.
+        self.0.reserve_exact(usize::from(self.0.is_empty()));
+        let place = self.places(&binding.key.namespace).end;
+        self.0.insert(place, binding);
     }
 
     /// Removes a binding. Returns the id of its role, if the binding was there.
     fn remove(&mut self, key: &ObjectKey) -> Vec<usize> {
-        let list = match key.namespace.as_str() {
-            "" => Some(&mut self.cluster),
-            namespace => self.namespaced.get_mut(namespace),
-        };
-        let Some(list) = list else { return Vec::new() };
-        let roles = list.iter().filter(|binding| *binding.key == *key);
-        let roles = roles.map(|binding| binding.role).collect();
-        list.retain(|binding| *binding.key != *key);
-        self.namespaced.retain(|_, bindings| !bindings.is_empty());
-        roles
+        let places = self.places(&key.namespace);
+        let removed = self.0.extract_if(places, |binding| *binding.key == *key);
+        removed.map(|binding| binding.role).collect()
     }
 }
 
@@ -550,6 +551,25 @@ mod tests {
         assert!(!may(&cluster, "list"));
         cluster.remove::<ClusterRole>("", "r");
         assert!(cluster.index.users.is_empty() && cluster.index.roles.is_empty() && cluster.index.role_ids.is_empty());
+    }
+
+    #[test]
+    fn a_subjects_bindings_are_found_in_any_order() {
+        let mut cluster = Cluster::default();
+        cluster.role("", "reader", "get", "pods");
+        cluster.role("", "lister", "list", "pods");
+        for (namespace, role) in [("c", "reader"), ("a", "reader"), ("", "lister"), ("b", "reader")] {
+            cluster.bind(namespace, "same", ("ClusterRole", role), ("User", "ann"));
+        }
+        cluster.remove::<RoleBinding>("b", "same");
+        for (namespace, may_get) in [("", false), ("a", true), ("ab", false), ("b", false), ("c", true)] {
+            assert_eq!(
+                cluster.may("ann", &[], "get", "pods", namespace),
+                may_get,
+                "{namespace}"
+            );
+            assert!(cluster.may("ann", &[], "list", "pods", namespace), "{namespace}");
+        }
     }
 
     #[test]
