@@ -36,7 +36,7 @@ pub static METRICS: &[&dyn KindOps] = &[
 
 const CPU: &str = "cpu";
 const MEMORY: &str = "memory";
-const MILLIS_PER_SECOND: i64 = 1_000;
+const NANOS_PER_MILLI: i64 = 1_000_000;
 
 const COLUMNS: &[ColumnDefinition] = &[
     column(CPU, "Used processors, on average over the window."),
@@ -86,8 +86,9 @@ fn metadata_about(subject: &ObjectMeta, usage: &ResourceUsage) -> ObjectMeta {
     }
 }
 
+/// A node can report any time. Nanoseconds reach only the years 1677 to 2262, which every format can show.
 fn timestamp(usage: &ResourceUsage) -> Time {
-    Time::from_unix_seconds(usage.measured_at_ms.div_euclid(MILLIS_PER_SECOND))
+    Time::from_unix_nanos(usage.measured_at_ms.saturating_mul(NANOS_PER_MILLI))
 }
 
 fn window(usage: &ResourceUsage) -> Duration {
@@ -169,6 +170,18 @@ mod tests {
 
         let metrics = node_metrics(&mk_node("n1"), &usage(2_000_000_000));
         assert_eq!(metrics.cells(at(0)), ["2", "3Mi", "10.062s"]);
+    }
+
+    #[test]
+    fn any_reported_time_can_be_shown() {
+        for (measured_at_ms, expected) in [(i64::MAX, "2262-04-11T23:47:16Z"), (i64::MIN, "1677-09-21T00:12:43Z")] {
+            let reported = ResourceUsage {
+                measured_at_ms,
+                ..usage(u64::MAX)
+            };
+            let metrics = node_metrics(&mk_node("n1"), &reported);
+            assert_eq!(encode_value(&metrics).expect("JSON")["timestamp"], expected);
+        }
     }
 
     #[test]
