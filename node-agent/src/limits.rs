@@ -236,6 +236,8 @@ pub(crate) const EXPANDED_WORDS_MAX_BYTES: usize = 8 * 1024 * 1024;
 pub(crate) const EXPANDED_PATH_MAX_BYTES: usize = 4096;
 /// Maximum size of the files that the agent writes into the volumes of one pod, in bytes.
 pub(crate) const VOLUME_FILES_MAX_BYTES: usize = 256 * 1024 * 1024;
+/// Maximum size of the contents of these files in one volume, in bytes. Each concurrent start can take this much memory.
+pub(crate) const VOLUME_CONTENTS_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum size of the annotations that the runtime gets with a sandbox, in bytes. It repeats them in its list of all sandboxes, and
 /// containerd sends no list of more than 16 MiB.
 pub(crate) const SANDBOX_ANNOTATIONS_MAX_BYTES: usize = 8 * 1024;

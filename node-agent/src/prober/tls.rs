@@ -63,6 +63,23 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        let mut schemes = self.provider.signature_verification_algorithms.supported_schemes();
+        // Go's client accepts it, and no signature is verified here.
+        schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
+        schemes
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_server_may_have_a_key_on_any_nist_curve() {
+    let provider = Arc::new(ring::default_provider());
+    let offered = AnyCertificate { provider }.supported_verify_schemes();
+    for scheme in [
+        SignatureScheme::ECDSA_NISTP256_SHA256,
+        SignatureScheme::ECDSA_NISTP384_SHA384,
+        SignatureScheme::ECDSA_NISTP521_SHA512,
+    ] {
+        assert!(offered.contains(&scheme), "{scheme:?}");
     }
 }

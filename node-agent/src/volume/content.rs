@@ -2,6 +2,7 @@
 
 use super::persistent::{self, Place};
 use super::tokens::{PodTokens, wanted};
+use crate::limits;
 use crate::paths::join_relative;
 use crate::pod::References;
 use crate::pod::env::{Budget, ConfigProblem, Context, field_value, resource_value};
@@ -50,6 +51,18 @@ pub(super) struct File {
 struct Files<'a> {
     by_path: BTreeMap<PathBuf, File>,
     budget: &'a mut Budget,
+    /// Budget for the contents, which the agent holds in its own memory until they are written.
+    contents: Budget,
+}
+
+impl<'a> Files<'a> {
+    fn new(budget: &'a mut Budget) -> Self {
+        Self {
+            by_path: BTreeMap::new(),
+            budget,
+            contents: Budget::new("the contents of its files", limits::VOLUME_CONTENTS_MAX_BYTES),
+        }
+    }
 }
 
 /// Keys and values of a ConfigMap or Secret. They are not copied, because a pod can name one object thousands of times.
@@ -116,10 +129,7 @@ pub(super) fn of(
         let place = persistent::place_of(context.references, &context.node.layout, &identity, &claim);
         return place.map(Content::Persistent);
     }
-    let mut files = Files {
-        by_path: BTreeMap::new(),
-        budget,
-    };
+    let mut files = Files::new(budget);
     if let Some(map) = &source.config_map {
         let name = map
             .local_object_reference
@@ -316,6 +326,7 @@ fn plain(path: &str) -> Result<PathBuf, ConfigProblem> {
 
 fn add(files: &mut Files<'_>, path: &str, content: Vec<u8>, mode: Option<i32>) -> Result<(), ConfigProblem> {
     let path = plain(path)?;
+    files.contents.spend(content.len())?;
     // Each directory on the way can be a new one.
     let directories = path.components().count() - 1;
     files
@@ -416,11 +427,8 @@ mod tests {
 
     #[test]
     fn paths_are_made_plain_and_files_are_bounded() {
-        let mut budget = Budget::new("the files", crate::limits::VOLUME_FILES_MAX_BYTES);
-        let mut files = Files {
-            by_path: BTreeMap::new(),
-            budget: &mut budget,
-        };
+        let mut budget = Budget::new("the files", limits::VOLUME_FILES_MAX_BYTES);
+        let mut files = Files::new(&mut budget);
         for path in ["./a", "b/./c/"] {
             add(&mut files, path, Vec::new(), None).unwrap();
         }
@@ -428,10 +436,19 @@ mod tests {
         assert_eq!(paths, ["a", "b/c"]);
         assert!(plain(".").is_err() && plain("a/../b").is_err());
         // Two files and one directory are counted.
-        for _ in 3..crate::limits::VOLUME_FILES_MAX_BYTES / FILE_MIN_BYTES {
+        for _ in 3..limits::VOLUME_FILES_MAX_BYTES / FILE_MIN_BYTES {
             add(&mut files, "a", Vec::new(), None).unwrap();
         }
         let refused = add(&mut files, "a", Vec::new(), None).unwrap_err();
         assert_eq!(refused.to_string(), "the files are larger than 256 MiB together");
+    }
+
+    #[test]
+    fn a_volume_cannot_repeat_a_large_value_without_end() {
+        let mut budget = Budget::new("the files", limits::VOLUME_FILES_MAX_BYTES);
+        let mut files = Files::new(&mut budget);
+        add(&mut files, "a", vec![0; limits::VOLUME_CONTENTS_MAX_BYTES], None).unwrap();
+        let refused = add(&mut files, "b", vec![0], None).unwrap_err();
+        assert!(refused.to_string().contains("larger than 16 MiB"), "{refused}");
     }
 }
