@@ -16,6 +16,8 @@ WITNESS_PERIOD_SECONDS = 0.5
 OPEN_FILES_GROWTH_MAX = 24
 # Its memory may grow by half, and by this much more.
 MEMORY_GROWTH_MAX_MIB = 32
+# A server's caches fill for hours under this load. With full caches and few objects it has about 130 MiB, so it may have this much.
+SERVER_WITH_CACHES_MIB = 150
 # Directories that are not searched for files: the contents of images and containers, and the empty working directories of
 # containers from before a reboot, which containerd keeps.
 OPAQUE = re.compile(r"/snapshots/\d+$|/rootfs$|/root/io.containerd.runtime.v2.task/k8s.io$")
@@ -130,5 +132,5 @@ def growth(empty, warm, now):
     for name, (memory, files) in now.items():
         if files > empty[name][1] + OPEN_FILES_GROWTH_MAX:
             yield f"leak of open files in {name}: {empty[name][1]} became {files}"
-        if memory > warm[name][0] * 1.5 + MEMORY_GROWTH_MAX_MIB:
+        if memory > max(warm[name][0] * 1.5 + MEMORY_GROWTH_MAX_MIB, SERVER_WITH_CACHES_MIB if name in SERVERS else 0):
             yield f"leak of memory in {name}: {warm[name][0]} MiB became {memory} MiB"

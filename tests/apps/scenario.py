@@ -18,7 +18,7 @@ HERE = Path(__file__).parent
 FAULT_SECONDS = 10
 # Agents look for leftovers once a minute.
 CLEANUP_SECONDS = 90
-PLANTED_OBJECTS = 80
+PLANTED_OBJECTS = 160
 PLANTED = ["mounts", "addresses", "rules", "of files", "open files", "memory", "processes", "api: lost", "ran twice"]
 
 
