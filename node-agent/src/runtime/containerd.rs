@@ -457,7 +457,8 @@ fn daemon_configuration(config: &ContainerdConfig, handlers: &[Handler]) -> Stri
 version = 2
 root = {root}
 state = {state}
-disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs", "io.containerd.snapshotter.v1.btrfs", "io.containerd.snapshotter.v1.devmapper", "io.containerd.snapshotter.v1.zfs"]
+# The restart monitor obeys the labels of an image, and runs a program that they name on the node (CVE-2026-53488). Version 2.0 renamed it.
+disabled_plugins = ["io.containerd.internal.v1.restart", "io.containerd.monitor.container.v1.restart", "io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs", "io.containerd.snapshotter.v1.btrfs", "io.containerd.snapshotter.v1.devmapper", "io.containerd.snapshotter.v1.zfs"]
 
 [grpc]
 address = {socket}
@@ -546,6 +547,7 @@ mod tests {
             "runtimes.crun]\nruntime_type = \"io.containerd.runc.v2\"",
             "runtimes.crun.options]\nBinaryName = \"/usr/bin/crun\"",
             "runtimes.runsc]\nruntime_type = \"io.containerd.runsc.v1\"\n\n[plugins",
+            r#"disabled_plugins = ["io.containerd.internal.v1.restart", "io.containerd.monitor.container.v1.restart", "#,
             "drain_exec_sync_io_timeout = \"5s\"",
             "\nenable_unprivileged_ports = true\nenable_unprivileged_icmp = true\n",
         ] {
