@@ -474,6 +474,8 @@ pub const CALLER_COUNTERS: usize = 256;
 /// Maximum number of watches of one user, or of the accounts of one namespace, that are starting or have unsent data. Further ones
 /// are refused.
 pub const UNREAD_WATCHES_MAX: usize = 256;
+/// Maximum size of their unsent data that other watches do not share, in bytes. A watch whose next event does not fit ends.
+pub const UNREAD_WATCHES_BYTES: usize = 256 << 20;
 /// Maximum estimated memory of all open watches of one user, or of the accounts of one namespace, in bytes.
 pub const OPEN_WATCHES_BYTES: usize = 512 << 20;
 /// Estimated memory of a watch without selectors, in bytes.

@@ -141,6 +141,7 @@ impl Registry {
     ) -> Result<Changed, ApiError> {
         let missing = || ApiError::not_found(ops.info(), &key.name);
         let mut reading = self.read_for_change(ops, key).await?.ok_or_else(missing)?;
+        let _room = self.room_for_change(permit, reading.stored.size_bytes())?;
         large_objects::note_changed(reading.stored.size_bytes()).await;
         let mut was_overtaken = false;
         let mut context = self.claim_context(ops, false).await?;

@@ -46,6 +46,11 @@ pub(crate) async fn run<F: Future>(body_bytes: usize, mut write: Pin<&mut F>) ->
     IS_LARGE.scope(is_large, steps).await
 }
 
+/// Returns true if a write inside [`run`] keeps an object of this size while it waits for a processor.
+pub(super) fn waits_with(object_bytes: usize) -> bool {
+    !stays_on_worker(object_bytes) && IS_LARGE.try_with(Cell::get).is_ok()
+}
+
 /// Makes the running write a large one if it changes a large object. Does nothing outside of [`run`].
 pub(super) async fn note_changed(object_bytes: usize) {
     let became_large = !stays_on_worker(object_bytes) && IS_LARGE.try_with(|flag| !flag.replace(true)).unwrap_or(false);
@@ -141,6 +146,14 @@ mod tests {
         reported.await.unwrap();
         tokio::spawn(async move { finish.send(()).unwrap() });
         writing.await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn only_a_request_waits_with_its_large_object() {
+        let sizes = [limits::LARGE_OBJECT_BYTES - 1, limits::LARGE_OBJECT_BYTES];
+        assert_eq!(sizes.map(waits_with), [false, false]);
+        let write = pin!(async { sizes.map(waits_with) });
+        assert_eq!(run(0, write).await, [false, true]);
     }
 
     #[tokio::test]

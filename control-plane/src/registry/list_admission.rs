@@ -81,6 +81,18 @@ impl Registry {
         self.room_for(Requester { level, flow }, bytes)
     }
 
+    /// Reserves memory for a large object while a request changes it. The seats of the request count only its body.
+    pub(super) fn room_for_change(
+        &self,
+        permit: &Permit,
+        object_bytes: usize,
+    ) -> Result<Option<ResponseReservation>, ApiError> {
+        if !super::large_objects::waits_with(object_bytes) {
+            return Ok(None);
+        }
+        self.room_for(permit.requester(0), object_bytes)
+    }
+
     fn room_for(
         &self,
         Requester { level, flow }: Requester,

@@ -1,6 +1,7 @@
 //! Limits the watches whose client does not read (invariant I9).
 //!
-//! Each of them holds a slice of objects and their encoding. A user with too many cannot start further ones. Running watches go on.
+//! Each of them holds a slice of objects and their encoding. A user with too many cannot start further ones. Running watches go on,
+//! unless their unshared data, such as tables, exceeds a limit in bytes.
 //! Idle watches hold memory, too, so all open ones have a larger limit.
 
 use std::sync::{Arc, Weak};
@@ -14,7 +15,9 @@ use futures::{
 use super::{Registry, Selection};
 use crate::{
     auth::{Budget, CallerBudgets, Identity, Role, Slot, tenant_of},
-    limits::{BODY_RETRY, OPEN_WATCHES_BYTES, SELECTOR_BYTES_A_BYTE, UNREAD_WATCHES_MAX, WATCH_BYTES},
+    limits::{
+        BODY_RETRY, OPEN_WATCHES_BYTES, SELECTOR_BYTES_A_BYTE, UNREAD_WATCHES_BYTES, UNREAD_WATCHES_MAX, WATCH_BYTES,
+    },
     status::ApiError,
 };
 
@@ -23,6 +26,8 @@ pub(super) struct UnreadWatches {
     unread: CallerBudgets,
     /// Estimated memory of all open watches.
     open: CallerBudgets,
+    /// Bytes of unsent pieces that watches do not share.
+    unshared: CallerBudgets,
 }
 
 /// Permission to start one watch.
@@ -30,6 +35,7 @@ pub(crate) struct WatchTicket(Option<CountedWatch>);
 
 struct CountedWatch {
     budget: Arc<Budget>,
+    unshared: Arc<Budget>,
     /// Counts the watch until its stream is first read from.
     starting: Option<Arc<Slot>>,
     /// The slot that the unsent pieces of the watch share.
@@ -42,6 +48,7 @@ impl Default for UnreadWatches {
         Self {
             unread: CallerBudgets::new(UNREAD_WATCHES_MAX, None),
             open: CallerBudgets::new(OPEN_WATCHES_BYTES, None),
+            unshared: CallerBudgets::new(UNREAD_WATCHES_BYTES, None),
         }
     }
 }
@@ -62,6 +69,7 @@ impl UnreadWatches {
         };
         Ok(WatchTicket(Some(CountedWatch {
             budget,
+            unshared: self.unshared.of(tenant.as_str()),
             slot: Arc::downgrade(&slot),
             starting: Some(slot),
             _memory: memory,
@@ -90,7 +98,8 @@ impl WatchTicket {
         self.0.as_ref().map_or_else(Weak::new, |watch| watch.slot.clone())
     }
 
-    /// Counts the watch whenever one of its pieces is not sent yet.
+    /// Counts the watch whenever one of its pieces is not sent yet. Ends it before a piece that does not fit; clients then
+    /// resume it.
     pub(crate) fn count<E: 'static>(
         self,
         mut pieces: BoxStream<'static, Result<Bytes, E>>,
@@ -101,20 +110,25 @@ impl WatchTicket {
         stream::poll_fn(move |context| {
             let polled = pieces.poll_next_unpin(context).map_ok(|bytes| watch.marked(bytes));
             drop(watch.starting.take());
-            polled
+            polled.map(|piece| piece.and_then(Result::transpose))
         })
+        .fuse()
         .boxed()
     }
 }
 
 impl CountedWatch {
-    fn marked(&mut self, bytes: Bytes) -> Bytes {
+    fn marked(&mut self, mut bytes: Bytes) -> Option<Bytes> {
+        // One write can wake thousands of idle watches.
+        if bytes.is_unique() {
+            bytes = Arc::new(self.unshared.slot_of(bytes.len())?).held_by(bytes);
+        }
         let slot = self
             .slot
             .upgrade()
             .unwrap_or_else(|| Arc::new(self.budget.forced_slot()));
         self.slot = Arc::downgrade(&slot);
-        slot.held_by(bytes)
+        Some(slot.held_by(bytes))
     }
 }
 
@@ -131,6 +145,25 @@ mod tests {
         assert!(watches.ticket("ann", 0).is_ok());
         drop(first);
         assert!(watches.ticket("ann", half).is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_watch_ends_if_its_unshared_piece_does_not_fit() {
+        let watches = UnreadWatches::default();
+        let first = |piece: Bytes| {
+            let ticket = watches.ticket("ann", 0).expect("there is room");
+            let mut pieces = ticket.count(stream::iter([Ok::<_, ()>(piece)]).boxed());
+            async move { pieces.next().await }
+        };
+        let budget = watches.unshared.of("ann");
+        let _others = budget.slot_of(UNREAD_WATCHES_BYTES - 4).expect("there is room");
+        let held = first(Bytes::from(vec![1; 3])).await;
+        assert!(held.is_some());
+        assert!(first(Bytes::from(vec![1; 3])).await.is_none());
+        let shared = Bytes::from(vec![1; 3]);
+        assert!(first(shared.clone()).await.is_some());
+        drop(held);
+        assert!(first(shared).await.is_some());
     }
 
     #[tokio::test]
