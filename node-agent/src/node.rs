@@ -4,7 +4,7 @@ use crate::allocatable::{allocatable, unreserved};
 use crate::config::{AgentConfig, RuntimeChoice};
 use crate::convert::{bytes, count, cpu_millis};
 use crate::limits;
-use crate::network::host_ports;
+use crate::network::PortScanner;
 use crate::network::plan::Protocol;
 use crate::pod::resources::{Amounts, MILLI_PER_UNIT};
 use crate::pressure::node_conditions;
@@ -115,7 +115,11 @@ pub(crate) fn object(
     }
     // Pods of the process runtime listen on the machine, too, so its own ports cannot be told from theirs.
     if config.runtime != RuntimeChoice::Process {
-        annotations.extend(port_annotations(addresses, config.tunnel_port()));
+        annotations.extend(port_annotations(
+            &mut PortScanner::default(),
+            addresses,
+            config.tunnel_port(),
+        ));
     }
     Node {
         metadata: Some(ObjectMeta {
@@ -153,14 +157,19 @@ pub(crate) fn object(
 }
 
 /// Returns the annotations with the ports that services must leave to the machine. The tunnel may open its port later.
-fn port_annotations(addresses: &[IpAddr], tunnel_port: Option<u16>) -> [(String, String); 2] {
+fn port_annotations(
+    scanner: &mut PortScanner,
+    addresses: &[IpAddr],
+    tunnel_port: Option<u16>,
+) -> [(String, String); 2] {
     let kinds = [
         (HOST_PORTS_ANNOTATION, Protocol::Tcp, None),
         (HOST_UDP_PORTS_ANNOTATION, Protocol::Udp, tunnel_port),
     ];
     kinds.map(|(key, protocol, reserved)| {
         // It comes first, since servers read only so many.
-        let others = host_ports(addresses, protocol)
+        let others = scanner
+            .scan(addresses, protocol)
             .into_iter()
             .filter(|port| Some(*port) != reserved);
         let ports: Vec<String> = reserved
@@ -174,12 +183,15 @@ fn port_annotations(addresses: &[IpAddr], tunnel_port: Option<u16>) -> [(String,
 
 /// Keeps the machine's ports in the Node object up to date: programs also start after the agent.
 pub(crate) async fn keep_ports_listed(addresses: Vec<IpAddr>, tunnel_port: Option<u16>, node: watch::Sender<Node>) {
+    let mut scanner = PortScanner::default();
     loop {
         tokio::time::sleep(limits::HOST_PORTS_PERIOD).await;
-        let addresses = addresses.clone();
-        let Ok(found) = tokio::task::spawn_blocking(move || port_annotations(&addresses, tunnel_port)).await else {
+        let (addresses, mut moved) = (addresses.clone(), scanner.clone());
+        let scan = move || (port_annotations(&mut moved, &addresses, tunnel_port), moved);
+        let Ok((found, after)) = tokio::task::spawn_blocking(scan).await else {
             continue;
         };
+        scanner = after;
         node.send_if_modified(|node| {
             let annotations = &mut node.metadata.get_or_insert_default().annotations;
             let is_changed = found.iter().any(|(key, ports)| annotations.get(key) != Some(ports));

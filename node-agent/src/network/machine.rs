@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -37,6 +38,8 @@ pub(super) fn address_of(interface: &InterfaceAddress) -> Option<IpAddr> {
 
 /// Most ports of the machine's own programs that are told to the servers; the lowest ones, which people choose.
 const HOST_PORTS_MAX: usize = 64;
+/// Users can make the agent listen on these, for the health checks of their services. So they are told last.
+const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
 /// State of a listening socket in the kernel's tables.
 const LISTENING: &str = "0A";
 /// State of a UDP socket that takes packets from anyone.
@@ -44,22 +47,42 @@ const UNCONNECTED: &str = "07";
 /// From this port on, Linux chooses ports for clients. They come and go.
 const CHOSEN_PORTS_MIN: u16 = 32_768;
 
-/// TCP or UDP ports on which programs of this machine listen, at one of `addresses` or at every address.
-pub(crate) fn host_ports(addresses: &[IpAddr], protocol: Protocol) -> BTreeSet<u16> {
-    let is_udp = protocol == Protocol::Udp;
-    let (tables, state) = if is_udp {
-        (["udp", "udp6"], UNCONNECTED)
-    } else {
-        (["tcp", "tcp6"], LISTENING)
-    };
-    let mut ports = BTreeSet::new();
-    for table in tables {
-        let text = std::fs::read_to_string(format!("/proc/thread-self/net/{table}")).unwrap_or_default();
-        for address in addresses {
-            ports.extend(listening(&text, *address, state).filter(|port| !is_udp || *port < CHOSEN_PORTS_MIN));
+/// Finds the ports of the machine's own programs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PortScanner {
+    /// UDP ports of the previous scan.
+    earlier_udp: Option<BTreeSet<u16>>,
+}
+
+impl PortScanner {
+    /// Returns the TCP or UDP ports on which programs of this machine listen, at one of `addresses` or at every address.
+    pub(crate) fn scan(&mut self, addresses: &[IpAddr], protocol: Protocol) -> BTreeSet<u16> {
+        let (tables, state) = if protocol == Protocol::Udp {
+            (["udp", "udp6"], UNCONNECTED)
+        } else {
+            (["tcp", "tcp6"], LISTENING)
+        };
+        let mut ports = BTreeSet::new();
+        for table in tables {
+            let text = std::fs::read_to_string(format!("/proc/thread-self/net/{table}")).unwrap_or_default();
+            for address in addresses {
+                ports.extend(listening(&text, *address, state));
+            }
         }
+        self.choose(ports, protocol)
     }
-    ports.into_iter().take(HOST_PORTS_MAX).collect()
+
+    fn choose(&mut self, mut ports: BTreeSet<u16>, protocol: Protocol) -> BTreeSet<u16> {
+        // The socket of a UDP client looks like that of a server, such as WireGuard, but does not last.
+        if protocol == Protocol::Udp
+            && let Some(earlier) = self.earlier_udp.replace(ports.clone())
+        {
+            ports.retain(|port| *port < CHOSEN_PORTS_MIN || earlier.contains(port));
+        }
+        let mut ports = Vec::from_iter(ports);
+        ports.sort_by_key(|port| NODE_PORTS.contains(port));
+        ports.into_iter().take(HOST_PORTS_MAX).collect()
+    }
 }
 
 /// Inodes of the sockets at which programs of this machine listen at exactly this address and port.
@@ -227,6 +250,21 @@ mod tests {
             1: 00000000000000000000000000000000:0017 00000000000000000000000000000000:0000 01 00000000\n";
         let found: Vec<u16> = listening(table, "192.0.2.1".parse().unwrap(), LISTENING).collect();
         assert_eq!(found, [22], "open at every address, and listening");
+    }
+
+    #[test]
+    fn a_high_udp_port_counts_if_it_lasts() {
+        let mut scanner = PortScanner::default();
+        let mut scan = |ports: [u16; 3]| Vec::from_iter(scanner.choose(ports.into(), Protocol::Udp));
+        assert_eq!(scan([53, 40_000, 51_820]), [53, 40_000, 51_820]);
+        assert_eq!(scan([123, 40_001, 51_820]), [123, 51_820]);
+    }
+
+    #[test]
+    fn health_checks_do_not_hide_a_program() {
+        let chosen = PortScanner::default().choose(NODE_PORTS.chain([22, 61_000]).collect(), Protocol::Tcp);
+        assert_eq!(chosen.len(), HOST_PORTS_MAX);
+        assert!(chosen.contains(&22) && chosen.contains(&61_000));
     }
 
     #[test]

@@ -26,7 +26,7 @@ use std::net::Ipv4Addr;
 use std::str::FromStr;
 use tokio::task::JoinSet;
 
-pub(crate) use self::machine::{host_ports, inodes_at};
+pub(crate) use self::machine::{PortScanner, inodes_at};
 
 use self::local::SharedLocalPods;
 use self::plan::table::Family;

@@ -517,8 +517,9 @@ fn ports_of_the_machines_programs_are_found_by_protocol() {
     let Some(lab) = Lab::new() else { return };
     let found = lab.node.run(|| {
         let _server = std::net::TcpListener::bind("0.0.0.0:22").unwrap();
-        let _sockets = ["0.0.0.0:53", "127.0.0.1:123", "0.0.0.0:0"].map(|own| UdpSocket::bind(own).unwrap());
-        [Protocol::Tcp, Protocol::Udp].map(|protocol| Vec::from_iter(super::host_ports(&[address(NODE)], protocol)))
+        let _sockets = ["0.0.0.0:53", "127.0.0.1:123", "0.0.0.0:51820"].map(|own| UdpSocket::bind(own).unwrap());
+        let mut scanner = super::PortScanner::default();
+        [Protocol::Tcp, Protocol::Udp].map(|protocol| Vec::from_iter(scanner.scan(&[address(NODE)], protocol)))
     });
-    assert_eq!(found, [[22], [53]]);
+    assert_eq!(found, [vec![22], vec![53, 51_820]]);
 }

@@ -82,12 +82,20 @@ impl Controller for LoadBalancerController {
     }
 
     fn reconcile(&self, world: &World, key: &ObjectKey, _context: &Context) -> Outcome {
-        let Some(service) = world
-            .get::<Service>(key)
-            .filter(|service| !owners::is_terminating(*service))
-        else {
+        let Some(service) = world.get::<Service>(key) else {
             return Outcome::default();
         };
+        if owners::is_terminating(service) {
+            // A finalizer can keep the service for long, and its owner can still change its ports.
+            let mut changed = service.clone();
+            let status = changed.status.get_or_insert_default();
+            let given = std::mem::take(&mut status.load_balancer.get_or_insert_default().ingress);
+            let write = (is_ours(service) && !given.is_empty()).then(|| Write::UpdateStatus(Box::new(changed)));
+            return Outcome {
+                writes: write.into_iter().collect(),
+                ..Outcome::default()
+            };
+        }
         let pool = AddressPool::of(world).filter(|_| is_ours(service) && !has_class(service));
         let mut events = conflicts(world, service, pool.is_some());
         if !is_ours(service) {
@@ -119,7 +127,16 @@ impl Controller for LoadBalancerController {
                     events.push(EventRecord::about(service, EventType::Warning, "PortInUse", message));
                     BTreeSet::new()
                 }
-                None => node_addresses(world, service),
+                None => {
+                    let with_endpoints = is_local(service).then(|| nodes_with_endpoints(world, service));
+                    let addresses = node_addresses(world, service, with_endpoints.as_ref());
+                    // Without an address it would lose its ports to a service that waits, whenever its only pod restarts.
+                    if addresses.is_empty() && !granted_ports(service).is_empty() {
+                        node_addresses(world, service, None)
+                    } else {
+                        addresses
+                    }
+                }
             },
         };
         let mut wanted: Vec<LoadBalancerIngress> = addresses
@@ -225,9 +242,12 @@ fn wanting(world: &World, changed: &BTreeSet<u16>) -> BTreeSet<ObjectKey> {
 /// A port's number and protocol.
 type Port<'a> = (u16, &'a str);
 
-/// The service's ports at the addresses of the load balancer.
+/// The service's ports at the addresses of the load balancer; none after its deletion.
 fn balanced_ports(service: &Service) -> BTreeSet<Port<'_>> {
-    let spec = service.spec.as_ref().filter(|_| is_ours(service));
+    let spec = service
+        .spec
+        .as_ref()
+        .filter(|_| is_ours(service) && !owners::is_terminating(service));
     let ports = spec.into_iter().flat_map(|spec| &spec.ports);
     ports.filter_map(|port| with_protocol(port.port, port)).collect()
 }
@@ -325,13 +345,12 @@ fn conflicts(world: &World, service: &Service, has_own_addresses: bool) -> Vec<E
     events
 }
 
-/// Addresses of the nodes that take the service's traffic, sorted.
-fn node_addresses(world: &World, service: &Service) -> BTreeSet<String> {
-    let with_endpoints = is_local(service).then(|| nodes_with_endpoints(world, service));
+/// Addresses of the nodes that take the service's traffic, sorted. `among` limits the nodes by name.
+fn node_addresses(world: &World, service: &Service, among: Option<&BTreeSet<String>>) -> BTreeSet<String> {
     let ports = balanced_ports(service);
     let takes_part = |node: &&Node| {
         let name = &metadata_of(*node).name;
-        with_endpoints.as_ref().is_none_or(|nodes| nodes.contains(name))
+        among.is_none_or(|nodes| nodes.contains(name))
             && ports_of_node(node).is_disjoint(&ports)
             && ports_of_pods(world, node, service, &ports).is_empty()
     };
@@ -641,6 +660,20 @@ mod tests {
             ["old", "shop"].map(|name| load_balancer_has_address(harness.get("default", name))),
             [false, true]
         );
+    }
+
+    #[test]
+    fn a_port_is_kept_without_endpoints_but_not_after_a_deletion() {
+        let mut world = World::new();
+        put::<Node>(&mut world, &node("a", None, "True"));
+        let mut service = json!({"metadata": {"namespace": "shop", "name": "web"},
+            "spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 443}]},
+            "status": {"loadBalancer": {"ingress": [{"ip": "10.0.0.9", "ports": [{"port": 443, "protocol": "TCP"}]}]}}});
+        put::<Service>(&mut world, &service);
+        assert_eq!(given(&world).unwrap(), ["10.0.0.1"]);
+        service["metadata"]["deletionTimestamp"] = json!("2026-01-02T03:04:05Z");
+        put::<Service>(&mut world, &service);
+        assert_eq!(given(&world), Some(Vec::new()));
     }
 
     fn load_balancer_has_address(service: &Service) -> bool {

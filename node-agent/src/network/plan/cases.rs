@@ -658,6 +658,12 @@ fn the_address_of_a_load_balancer_does_not_lead_to_programs_of_the_node() {
     });
     let mut state = state([balanced]);
     state.nodes.get_mut("here").unwrap().announced_addresses = vec![BALANCER.into(), NODE.into()];
+    let thief = NetworkNode {
+        name: "thief".into(),
+        addresses: vec![BALANCER.into()],
+        ..NetworkNode::default()
+    };
+    state.nodes.insert(thief.name.clone(), thief);
     for (to, port, expected) in [
         (BALANCER, PORT, "Passed"),
         (BALANCER, 22, "Refused"),

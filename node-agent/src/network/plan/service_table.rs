@@ -207,7 +207,7 @@ impl ServicePlan {
             let nodes: BTreeSet<IpAddr> = nodes.filter_map(|text| text.parse().ok()).collect();
             self.close_ranges(&(machine | &nodes));
             self.update_tunnel(&nodes, machine);
-            self.update_announced(state, &nodes);
+            self.update_announced(state);
             self.update_dns(state);
         }
         if is_complete {
@@ -282,11 +282,11 @@ impl ServicePlan {
     }
 
     /// Notes the addresses that this machine has for load balancers only.
-    fn update_announced(&mut self, state: &NetworkState, nodes: &BTreeSet<IpAddr>) {
+    fn update_announced(&mut self, state: &NetworkState) {
         let own = self.local.names.iter().filter_map(|name| state.nodes.get(name));
         let texts = own.flat_map(|node| &node.announced_addresses);
         let announced: BTreeSet<IpAddr> = texts.filter_map(|text| text.parse().ok()).collect();
-        let announced = &announced - nodes;
+        let announced = &announced - &self.local.all_addresses;
         for family in &mut self.tables {
             fill_addresses(&mut family.table, "announced", &announced);
         }

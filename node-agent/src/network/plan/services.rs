@@ -90,12 +90,16 @@ impl LocalNodes {
             names: [own_name.to_owned()].into(),
             ..Self::default()
         };
+        // Every machine has loopback addresses. They tell something only in a local cluster, whose nodes all report one.
+        let mut own = nodes.get(own_name).into_iter().flat_map(|node| &node.addresses);
+        let is_local_cluster = own.any(|text| text.parse::<IpAddr>().is_ok_and(|address| address.is_loopback()));
+        let is_here = |address: &IpAddr| machine.contains(address) && (is_local_cluster || !address.is_loopback());
         for node in nodes.values() {
             let addresses: Vec<IpAddr> = node.addresses.iter().filter_map(|text| text.parse().ok()).collect();
             if node.name == own_name {
                 let ports = node.host_ports.iter();
                 found.host_ports = ports.filter_map(|port| u16::try_from(*port).ok()).collect();
-            } else if addresses.is_empty() || !addresses.iter().all(|address| machine.contains(address)) {
+            } else if addresses.is_empty() || !addresses.iter().all(is_here) {
                 continue;
             }
             found.names.insert(node.name.clone());
@@ -118,7 +122,8 @@ impl LocalNodes {
     /// True for an endpoint on this machine. One of another node counts only if its address does not lead to another machine.
     fn has(&self, endpoint: &NetworkEndpoint) -> bool {
         let is_here = |address: IpAddr| {
-            address.is_loopback()
+            // Pods of the process runtime have loopback addresses outside 127.0.0.0/16.
+            matches!(address, IpAddr::V4(ip) if ip.is_loopback() && ip.octets()[1] != 0)
                 || self.addresses.contains(&address)
                 || self.pod_cidrs.iter().any(|range| range.contains(address))
         };
@@ -429,5 +434,36 @@ fn a_loopback_endpoint_counts_only_on_its_own_machine() {
             ..super::cases::endpoint("127.0.0.1")
         }]);
         assert_eq!(Choice::of(&service, &local, 0, true).cluster.len(), expected, "{node}");
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn only_a_local_cluster_shares_its_loopback_address() {
+    let machine = BTreeSet::from(["127.0.0.1", "10.0.0.1"].map(|text| text.parse::<IpAddr>().unwrap()));
+    for (own, other, expected) in [
+        ("127.0.0.1", "127.0.0.1", true),
+        ("10.0.0.1", "127.0.0.1", false),
+        ("10.0.0.1", "10.0.0.1", false),
+    ] {
+        let nodes = [("own", own), ("other", other)].map(|(name, address)| {
+            let node = NetworkNode {
+                name: name.into(),
+                addresses: vec![address.into()],
+                ..NetworkNode::default()
+            };
+            (name.to_owned(), node)
+        });
+        let local = LocalNodes::find(&BTreeMap::from(nodes), "own", &machine);
+        let endpoint = NetworkEndpoint {
+            node: "other".into(),
+            ..super::cases::endpoint("127.0.0.1")
+        };
+        assert_eq!(local.has(&endpoint), expected, "{own} {other}");
+        assert_eq!(
+            local.all_addresses.iter().any(IpAddr::is_loopback),
+            expected,
+            "{own} {other}"
+        );
     }
 }
