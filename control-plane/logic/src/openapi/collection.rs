@@ -52,6 +52,31 @@ pub(super) fn operations(version: &Version, info: &KindInfo) -> Vec<Operation> {
     operations
 }
 
+/// Returns the deprecated operations below `watch/`. Built-in kinds have them, and some clients make their methods from them.
+pub(super) fn watches(version: &Version, info: &KindInfo) -> Vec<Operation> {
+    if info.is_custom() || !verbs(info).contains(&"watch") {
+        return Vec::new();
+    }
+    let watch = |path: String, of: String, action: &'static str| Operation {
+        id: format!("watch{}{of}", names::group_version(version.group, version.name)),
+        description: format!("Watches objects of kind {}. Deprecated: use a list.", info.kind),
+        action,
+        answers: vec![(200, Content::Static("WatchEvent"))],
+        ..list(version, info, format!("{}/watch/{path}", version.path()), &of)
+    };
+    let within = if info.namespaced { "namespaces/{namespace}/" } else { "" };
+    let (plural, kind) = (info.plural, scoped_kind(info));
+    let mut operations = vec![
+        watch(format!("{within}{plural}"), format!("{kind}List"), "watchlist"),
+        watch(format!("{within}{plural}/{{name}}"), kind, "watch"),
+    ];
+    if info.namespaced {
+        let of = format!("{}ListForAllNamespaces", info.kind);
+        operations.push(watch(plural.to_owned(), of, "watchlist"));
+    }
+    operations
+}
+
 fn list(version: &Version, info: &KindInfo, path: String, of: &str) -> Operation {
     let kind = own_kind(info);
     Operation {

@@ -22,6 +22,7 @@ pub(super) fn with_all_it_needs(name: &str, prefix: &str) -> BTreeMap<String, Va
         "APIGroup" => &["APIGroup", "GroupVersionForDiscovery"],
         "APIResourceList" => &["APIResourceList", "APIResource"],
         "Info" => &["Info"],
+        "WatchEvent" => &["WatchEvent"],
         _ => &["Patch"],
     };
     let reference = |name: &str| json!({"$ref": format!("{prefix}{}", full_name(name))});
@@ -96,6 +97,14 @@ fn definition(name: &str, reference: &dyn Fn(&str) -> Value) -> Value {
                 "storageVersionHash": text("Changes when objects come to be stored in another version."),
             }),
             &["name", "singularName", "namespaced", "kind", "verbs"],
+        ),
+        "WatchEvent" => part(
+            "One event of a watch.",
+            json!({
+                "type": text("ADDED, MODIFIED, DELETED, BOOKMARK or ERROR."),
+                "object": {"type": "object", "description": "The object, or a Status after an error."},
+            }),
+            &["type", "object"],
         ),
         "Info" => {
             let names = [

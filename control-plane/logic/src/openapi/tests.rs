@@ -178,9 +178,14 @@ fn operations_have_names_of_their_own_and_all_their_parameters() {
         "replaceCoreV1NamespaceFinalize",
         "readAppsV1NamespacedDeploymentScale",
         "patchAppsV1NamespacedDeployment",
+        "watchCoreV1NamespacedPodList",
+        "watchCoreV1PodListForAllNamespaces",
+        "watchCoreV1Node",
     ] {
         assert!(ids.contains(id), "{id}");
     }
+    let watch = &document["paths"]["/api/v1/watch/namespaces/{namespace}/pods/{name}"]["get"];
+    assert_eq!(watch["operationId"], "watchCoreV1NamespacedPod");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::{
-    About, Dialect,
+    About, Dialect, collection,
     definitions::Definitions,
     operation::{self, Content, Operation, path_parameter_description, path_parameters},
     parameters::{self, Parameter},
@@ -20,6 +20,11 @@ pub fn document(groups: &[Group], about: About<'_>) -> Value {
     for group in groups {
         operations.extend(operation::of_group(group));
         operations.extend(group.versions.iter().flat_map(operation::of_version));
+    }
+    for version in groups.iter().flat_map(|group| &group.versions) {
+        for ops in &version.kinds {
+            operations.extend(collection::watches(version, ops.info()));
+        }
     }
     let mut paths = Map::new();
     for operation in &operations {
