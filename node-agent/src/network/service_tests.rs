@@ -421,7 +421,10 @@ fn pods_reach_servers_at_loopback_addresses() {
     ));
     lab.node
         .run(|| serve(SocketAddr::new(address(LOOPBACK), cases::POD_PORT)));
-    network.receive(message(cases::state([cases::service([cases::endpoint(LOOPBACK)])])));
+    // The endpoint of a server names no node.
+    let mut server = cases::endpoint(LOOPBACK);
+    server.node.clear();
+    network.receive(message(cases::state([cases::service([server])])));
     let call = Call {
         from: A,
         to: SocketAddr::new(address(CLUSTER_IP), PORT),
