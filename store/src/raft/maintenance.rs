@@ -12,7 +12,6 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
-use trireme_mvcc::alarm::AlarmKind;
 use trireme_mvcc::command::Command;
 use trireme_mvcc::outcome::Outcome;
 use trireme_proto::release::UNSUPPORTED_VERSION;
@@ -87,17 +86,14 @@ impl MaintenanceTask {
 
     async fn compact_history(&mut self) {
         let node = &self.node;
+        let engine = node.engine.clone();
+        // Another component handles an error of the storage.
+        let used = blocking::run(move || engine.state_usage().ok()).await.ok().flatten();
+        let history_bytes = used.map_or(0, |used| used.database_bytes.saturating_sub(used.live_bytes));
         let (revision, compacted) = (node.engine.revision(), node.engine.compacted_revision());
         let retention = *node.retention.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut retention = retention.unwrap_or(node.config.retention);
-        if node
-            .engine
-            .alarms()
-            .iter()
-            .any(|alarm| alarm.kind == AlarmKind::NoSpace)
-        {
-            retention = retention.without_space();
-        }
+        let space = *node.space.borrow();
+        let retention = retention.unwrap_or(node.config.retention).fitted(history_bytes, space);
         let expendable = {
             let mut clock = node.history.lock().unwrap_or_else(PoisonError::into_inner);
             let now = Instant::now();

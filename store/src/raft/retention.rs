@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::kv::Revision;
 use crate::limits;
+use crate::space::DiskSpace;
 
 /// Minimum history to keep. A revision may go only if both limits allow it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,10 +22,13 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Returns the retention while a disk is full. Few large revisions can fill it, and no further one would replace them.
-    pub(crate) const fn without_space(self) -> Self {
+    /// Drops the minimum number of revisions if the history is larger than the free space: few large ones could fill the disk.
+    /// A disk that is low already keeps them, because RocksDB needs room to remove data.
+    pub(crate) fn fitted(self, history_bytes: u64, space: DiskSpace) -> Self {
+        // The free space is 0 until it is measured.
+        let is_crowded = (1..history_bytes).contains(&space.free_bytes) && !space.low;
         Self {
-            min_revisions: 0,
+            min_revisions: if is_crowded { 0 } else { self.min_revisions },
             ..self
         }
     }
@@ -141,9 +145,16 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_keeps_only_young_revisions() {
-        let retention = Retention::default().without_space();
-        check(retention, &[(0, 900), (4, 900), (5, 900)], &[None, None, Some(900)]);
+    fn a_large_history_goes_before_it_fills_the_disk() {
+        for (free_bytes, low, expected) in [
+            (1_000, false, None),
+            (999, false, Some(900)),
+            (999, true, None),
+            (0, false, None),
+        ] {
+            let retention = Retention::default().fitted(1_000, DiskSpace { free_bytes, low });
+            check(retention, &[(0, 900), (4, 900), (5, 900)], &[None, None, expected]);
+        }
     }
 
     #[test]
