@@ -38,7 +38,7 @@ pub(super) fn address_of(interface: &InterfaceAddress) -> Option<IpAddr> {
 
 /// Most ports of the machine's own programs that are told to the servers; the lowest ones, which people choose.
 const HOST_PORTS_MAX: usize = 64;
-/// Users can make the agent listen on these, for the health checks of their services. So they are told last.
+/// Default range of node ports. They are reported last, because users can make the agent listen on them for health checks.
 const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
 /// State of a listening socket in the kernel's tables.
 const LISTENING: &str = "0A";
