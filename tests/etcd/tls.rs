@@ -5,6 +5,8 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls::sign::CertifiedKey;
 use tonic::Code;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use trireme_client::Kubeconfig;
@@ -79,20 +81,18 @@ fn start(data_dir: &Path, port: u16) -> Result<tokio::process::Child> {
 
 /// The peer port accepts only servers of this cluster, not servers of others.
 async fn servers_alone(folder: &Path, port: u16, tls: ClientTlsConfig, admin: &Identity) -> Result<()> {
-    let server_of = |cluster: &str| -> Result<Identity> {
-        let pki = folder.join(cluster).join("pki");
-        let (certificate, key) = (pki.join("server.crt"), pki.join("server.key"));
-        Ok(Identity::from_pem(std::fs::read(certificate)?, std::fs::read(key)?))
-    };
     let endpoint = format!("https://127.0.0.1:{port}");
     let ask = async |tls: ClientTlsConfig| -> Result<u64> {
         let endpoint = Endpoint::from_shared(endpoint.clone())?.tls_config(tls)?;
         let mut peer = PeerClient::new(endpoint.connect().await?);
         Ok(peer.condition(ConditionRequest {}).await?.into_inner().server_id)
     };
-    ensure!(ask(tls.clone().identity(server_of("ours")?)).await? > 0);
+    ensure!(ask(tls.clone().identity(server_identity(&folder.join("ours")).await?)).await? > 0);
     for (whose, identity) in [
-        ("another cluster's server's", server_of("theirs")?),
+        (
+            "another cluster's server's",
+            server_identity(&folder.join("theirs")).await?,
+        ),
         ("the admin's", admin.clone()),
     ] {
         let answered = ask(tls.clone().identity(identity)).await;
@@ -101,6 +101,21 @@ async fn servers_alone(folder: &Path, port: u16, tls: ClientTlsConfig, admin: &I
     let answered = ask(tls).await;
     ensure!(answered.is_err(), "without a certificate: {answered:?}");
     Ok(())
+}
+
+/// Reads a server's certificate and key. A new server renews them, one file after the other, so they can differ for a moment.
+async fn server_identity(data_dir: &Path) -> Result<Identity> {
+    let read = |name| std::fs::read(data_dir.join("pki").join(name));
+    poll_until("a key that fits the certificate", PATIENCE, || async {
+        let (certificate, key) = (read("server.crt")?, read("server.key")?);
+        CertifiedKey::from_der(
+            vec![CertificateDer::from_pem_slice(&certificate)?],
+            PrivateKeyDer::from_pem_slice(&key)?,
+            &rustls::crypto::ring::default_provider(),
+        )?;
+        Ok(Some(Identity::from_pem(certificate, key)))
+    })
+    .await
 }
 
 /// Runs the stock `etcdctl` with and without a certificate.

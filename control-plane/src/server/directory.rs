@@ -25,7 +25,7 @@ use super::{ServerConfig, Start, admin_access::update_kubeconfig};
 use crate::{
     encryption::ClusterKey,
     environment::Environment,
-    pki::{CertificateAuthority, PkiError, Present, Profile, Rotation, admin_kubeconfig, files},
+    pki::{CertificateAuthority, CertificateSource, PkiError, Present, Profile, Rotation, admin_kubeconfig, files},
 };
 
 /// The replica's directory, in that of its server.
@@ -156,6 +156,11 @@ impl ServerDirectory {
             let mut server_dir = Self::open(&config.data_dir)?;
             server_dir.check(config)?;
             server_dir.follow_flags(config, &Addresses::of(config, api_port), environment)?;
+            // A crash or a full disk between the two files of a renewal leaves a key that does not fit the certificate.
+            if let Err(error) = CertificateSource::new(&server_dir.certificate_pem, &server_dir.key_pem) {
+                tracing::warn!(%error, "this server's certificate is unusable; issuing a new one");
+                server_dir.renew_certificate(environment)?;
+            }
             return Ok(server_dir);
         }
         let addresses = Addresses::of(config, api_port);
@@ -206,7 +211,7 @@ impl ServerDirectory {
         self.save_identity()
     }
 
-    /// Issues a new certificate after the server's identity changed.
+    /// Issues and saves a new certificate and key.
     fn renew_certificate(&mut self, environment: &Environment) -> Result<(), ServerDirectoryError> {
         let profile = self.identity.profile();
         let authority = self.authorities().presented;

@@ -93,6 +93,25 @@ async fn a_certificate_has_the_names_of_the_flags() {
 }
 
 #[tokio::test]
+async fn a_server_starts_after_half_a_renewal() {
+    let directory = tempfile::tempdir().expect("directory");
+    let (_, environment) = manual();
+    let config = config(directory.path(), "host-1", &["lb.example"]);
+    let start = || ServerDirectory::open_or_found(&config, 6443, &environment);
+    let founded = start().await.expect("founded");
+    let new_key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
+    std::fs::write(founded.pki_dir().join(KEY_FILE), &new_key).expect("written");
+    assert!(CertificateSource::new(&founded.certificate_pem, &new_key).is_err());
+
+    let restarted = start().await.expect("restarted");
+    let stored = ServerDirectory::open(&config.data_dir).expect("opened");
+    for server_dir in [restarted, stored] {
+        CertificateSource::new(&server_dir.certificate_pem, &server_dir.key_pem).expect("a pair");
+        assert_eq!(names_in(&server_dir.certificate_pem), ["s1", "host-1", "lb.example"]);
+    }
+}
+
+#[tokio::test]
 async fn an_admins_certificate_is_renewed_long_before_it_ends() {
     let directory = tempfile::tempdir().expect("directory");
     let (clock, environment) = manual();
