@@ -7,8 +7,9 @@ mod tree;
 
 use crate::kubelet_directory::KubeletDirectory;
 use crate::log_directory::LogDirectory;
+use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
 pub(crate) use trireme_proto::files::replace_file;
@@ -58,6 +59,23 @@ pub(crate) fn join_relative(base: &Path, relative: &Path) -> Result<PathBuf, Uns
 /// Creates a directory and its parents, accessible only to this user.
 pub(crate) fn make_private_directory(path: &Path) -> io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// Opens a file that containers can reach, for reading.
+pub(crate) fn open_shared(path: &Path) -> io::Result<File> {
+    without_waiting().read(true).open(path)
+}
+
+/// Creates or empties a file that containers can reach.
+pub(crate) fn create_shared(path: &Path) -> io::Result<File> {
+    without_waiting().write(true).create(true).truncate(true).open(path)
+}
+
+/// A container can take a lease on its files (`F_SETLEASE`), which would block each `open` for 45 s. These options fail instead.
+fn without_waiting() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.custom_flags(nix::fcntl::OFlag::O_NONBLOCK.bits());
+    options
 }
 
 /// Removes a directory with everything in it. A missing directory is fine.
@@ -189,6 +207,16 @@ pub(crate) fn log_file_name(attempt: u32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shared_files_are_opened_without_waiting() {
+        // A pipe without a partner blocks `open` as a lease does.
+        let directory = tempfile::tempdir().unwrap();
+        let pipe = directory.path().join("pipe");
+        nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        assert!(create_shared(&pipe).is_err());
+        assert!(open_shared(&pipe).is_ok());
+    }
 
     #[test]
     fn only_plain_components_join() {

@@ -90,6 +90,7 @@ impl OperationContext {
                 self.start_container(order, &id, &name, permit).await
             }
             Err(failure) => {
+                self.release_sub_paths(order, &name).await;
                 let message = format!("Error: {}", failure.message);
                 self.tell_of(order, &name, PodEvent::warning("Failed", message));
                 Err(failure)
@@ -242,6 +243,21 @@ impl OperationContext {
         resolved.map_err(|error| unusable(&error))
     }
 
+    async fn release_sub_paths(&self, order: &Order, name: &str) {
+        let mut mounts = order.container(name).into_iter().flat_map(|found| &found.volume_mounts);
+        if mounts.all(|mount| mount.sub_path.is_empty() && mount.sub_path_expr.is_empty()) {
+            return;
+        }
+        let Ok(directory) = self.layout.pod(&order.identity.uid) else {
+            return;
+        };
+        let name = name.to_owned();
+        let released = tokio::task::spawn_blocking(move || volume::sub_path::release(&directory, &name));
+        if let Ok(Err(error)) = released.await {
+            tracing::warn!(pod = %order.identity, %error, "cannot unmount a subPath; it stays until the pod is removed");
+        }
+    }
+
     /// Starts a container, then runs its postStart hook.
     pub(super) async fn start_container(
         &self,
@@ -250,7 +266,9 @@ impl OperationContext {
         name: &str,
         permit: Permit,
     ) -> Result<(), OrderFailure> {
-        if let Err(error) = self.runtime.start_container(id).await {
+        let started = self.runtime.start_container(id).await;
+        self.release_sub_paths(order, name).await;
+        if let Err(error) = started {
             let message = format!("Error: {}", error.one_line());
             self.tell_of(order, name, PodEvent::warning("Failed", message));
             return Err(of_runtime("RunContainerError")(error));

@@ -34,6 +34,7 @@ pub(super) fn write(volume: &Path, files: &BTreeMap<PathBuf, File>, group: Optio
     make_directory(volume, group)?;
     let link = volume.join(DATA);
     let current = std::fs::read_link(&link).ok();
+    remove_unfinished(volume, current.as_deref())?;
     let current = match current.filter(|name| holds(&volume.join(name), files, group)) {
         Some(current) => current,
         None => {
@@ -58,6 +59,18 @@ pub(super) fn write(volume: &Path, files: &BTreeMap<PathBuf, File>, group: Optio
         let is_own = entry.file_type()?.is_symlink() || name.to_string_lossy().starts_with("..");
         if is_own && !names.contains(&name) && name != Path::new(DATA) && name != current {
             remove(&entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the directories of earlier attempts. Each retry on a full disk would otherwise leave one more, and keep the disk full.
+fn remove_unfinished(volume: &Path, current: Option<&Path>) -> io::Result<()> {
+    for entry in std::fs::read_dir(volume)? {
+        let entry = entry?;
+        let name = PathBuf::from(entry.file_name());
+        if entry.file_type()?.is_dir() && name.to_string_lossy().starts_with("..") && Some(name.as_path()) != current {
+            std::fs::remove_dir_all(entry.path())?;
         }
     }
     Ok(())
@@ -125,7 +138,7 @@ fn holds(directory: &Path, files: &BTreeMap<PathBuf, File>, group: Option<u32>) 
         };
         metadata.mode() & MODE_BITS == mode_for(file.mode, group, false)
             && group.is_none_or(|group| metadata.gid() == group)
-            && std::fs::read(&path).is_ok_and(|content| content == file.content)
+            && super::holds(&path, &file.content)
     };
     files.iter().all(is_same) && count_files(directory).is_ok_and(|count| count == files.len())
 }
@@ -260,5 +273,18 @@ mod tests {
             let metadata = std::fs::metadata(volume.join(path)).unwrap();
             assert_eq!((metadata.gid(), metadata.mode() & MODE_BITS), (1_001, mode), "{path}");
         }
+    }
+
+    #[test]
+    fn failed_attempts_do_not_pile_up() {
+        let directory = tempfile::tempdir().unwrap();
+        let volume = directory.path();
+        write(volume, &files(&[("a", "1")]), None).unwrap();
+        for _ in 0..3 {
+            // The second file cannot be written.
+            assert!(write(volume, &files(&[("a", "2"), ("a/b", "2")]), None).is_err());
+        }
+        assert_eq!(names(volume).len(), 4, "only the last is left: {:?}", names(volume));
+        assert_eq!(std::fs::read_to_string(volume.join("a")).unwrap(), "1");
     }
 }

@@ -51,12 +51,17 @@ fn pod_limit(pod: &Pod) -> Option<i64> {
     i64::try_from(resources::limits(spec_of(pod)).get("memory")? / MILLI_PER_UNIT).ok()
 }
 
+/// Returns true if `place` has a file system of its own.
+pub(super) fn is_made(place: &Path) -> bool {
+    let device = |path: &Path| std::fs::metadata(path).map(|metadata| metadata.dev());
+    let parent = place.parent().unwrap_or(place);
+    matches!((device(place), device(parent)), (Ok(own), Ok(outer)) if own != outer)
+}
+
 /// Mounts an empty file system in memory at `place`, unless there is one.
 pub(super) fn make(place: &Path, size_bytes: i64) -> io::Result<()> {
     std::fs::create_dir_all(place)?;
-    let device = |path: &Path| std::fs::metadata(path).map(|metadata| metadata.dev());
-    let parent = place.parent().unwrap_or(place);
-    if device(place)? != device(parent)? {
+    if is_made(place) {
         return Ok(());
     }
     let options = format!("size={size_bytes},mode=0777");

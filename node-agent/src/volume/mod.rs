@@ -16,21 +16,21 @@ pub(crate) mod tokens;
 
 use crate::limits;
 use crate::mounts::unmount_below;
-use crate::paths::{Layout, join_component, make_private_directory, remove_tree};
+use crate::paths::{Layout, create_shared, join_component, make_private_directory, open_shared, remove_tree};
 use crate::pod::env::{Budget, Context};
 use crate::pod::spec::spec_of;
 use crate::runtime::PodIdentity;
 use content::Content;
 use persistent::Place;
 use std::fs::FileType;
-use std::io::{self, Read as _};
-use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, PermissionsExt as _};
 use std::path::Path;
 use tokens::PodTokens;
 use trireme_proto::api::core::v1::{HostPathVolumeSource, Pod, Volume};
 
-/// All users in the pod can write to an emptyDir volume, as in Kubernetes.
-const EMPTY_DIRECTORY_MODE: u32 = 0o777;
+/// All users in the pod can write to a new volume, as with Kubernetes' emptyDir and Rancher's local-path provisioner.
+const OPEN_DIRECTORY_MODE: u32 = 0o777;
 const HOST_DIRECTORY_MODE: u32 = 0o755;
 const HOSTS_FILE_MODE: u32 = 0o644;
 /// Directory in a pod's directory with the names of the volumes that its group has received.
@@ -113,7 +113,7 @@ fn prepare_one(
                 .map(|file| file.content.len().max(content::FILE_MIN_BYTES));
             in_memory.spend(sizes.sum()).map_err(|problem| refused(problem.0))?;
         }
-        memory::make(&place, size_bytes).map_err(io_failed)?;
+        make_in_memory((pod_directory, &volume.name), &place, size_bytes).map_err(io_failed)?;
     }
     let group = group_of(context.pod).filter(|_| is_mounted);
     let given = |path: &Path| match group {
@@ -141,6 +141,17 @@ fn prepare_one(
         Content::Files(files) => atomic::write(&place, &files, group).map_err(io_failed),
         Content::Image => Ok(()),
     }
+}
+
+/// Mounts a volume in memory, unless it is mounted. A reboot takes the volume and its group away, but not the mark of [`give_once`].
+fn make_in_memory((pod_directory, volume): (&Path, &str), place: &Path, size_bytes: i64) -> io::Result<()> {
+    if !memory::is_made(place) {
+        let mark = join_component(&pod_directory.join(GIVEN), volume).map_err(io::Error::other)?;
+        if mark.exists() {
+            std::fs::remove_file(mark)?;
+        }
+    }
+    memory::make(place, size_bytes)
 }
 
 /// Returns the group that owns the pod's volumes.
@@ -173,12 +184,19 @@ pub(crate) fn remove(layout: &Layout, pod: &PodIdentity) -> io::Result<()> {
     removed.and(layout.logs().remove(pod))
 }
 
-fn make_open_directory(path: &Path) -> io::Result<()> {
-    if !path.is_dir() {
-        std::fs::create_dir(path)?;
-        set_mode(path, EMPTY_DIRECTORY_MODE)?;
+/// Makes a directory to which all users can write. Returns false if it was complete already: it keeps the mode that a pod has set.
+fn make_open_directory(path: &Path) -> io::Result<bool> {
+    // Linux applies the process's mask to the mode of a new directory, so a second call opens it. An agent that dies in
+    // between leaves a directory without any permission, which the next agent opens.
+    match std::fs::DirBuilder::new().mode(0o0).create(path) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+        _ => {}
     }
-    Ok(())
+    // The directory can inherit the setgid bit from its parent.
+    if std::fs::metadata(path)?.permissions().mode() & OPEN_DIRECTORY_MODE != 0 {
+        return Ok(false);
+    }
+    set_mode(path, OPEN_DIRECTORY_MODE).map(|()| true)
 }
 
 fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
@@ -189,7 +207,7 @@ fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
 pub(crate) fn holds(path: &Path, content: &[u8]) -> bool {
     let mut present = Vec::new();
     let enough = u64::try_from(content.len() + 1).unwrap_or(u64::MAX);
-    let read = std::fs::File::open(path).and_then(|file| file.take(enough).read_to_end(&mut present));
+    let read = open_shared(path).and_then(|file| file.take(enough).read_to_end(&mut present));
     read.is_ok() && present == content
 }
 
@@ -198,7 +216,7 @@ pub(crate) fn write_in_place(path: &Path, content: &[u8]) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         make_private_directory(parent)?;
     }
-    std::fs::write(path, content)?;
+    create_shared(path)?.write_all(content)?;
     set_mode(path, HOSTS_FILE_MODE)
 }
 
@@ -242,5 +260,35 @@ mod tests {
         for kind in ["Socket", "CharDevice", "BlockDevice", "File"] {
             assert_eq!(check_path("/", kind), Err(format!("/ is not of the type {kind}")));
         }
+    }
+
+    #[test]
+    fn a_directory_that_an_agent_has_not_opened_is_opened() {
+        let directory = tempfile::tempdir().unwrap();
+        let place = directory.path().join("cache");
+        std::fs::DirBuilder::new().mode(0o0).create(&place).unwrap();
+        assert!(make_open_directory(&place).unwrap());
+        assert_eq!(place.metadata().unwrap().permissions().mode() & 0o7777, 0o777);
+        assert!(!make_open_directory(&place).unwrap());
+    }
+
+    #[test]
+    fn a_volume_in_memory_is_given_again_after_a_reboot() {
+        if !nix::unistd::geteuid().is_root() {
+            eprintln!("NOT TESTED: mounting needs root");
+            return;
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let pod = directory.path();
+        let (place, mark) = (pod.join("cache"), pod.join(GIVEN).join("cache"));
+        make_private_directory(&pod.join(GIVEN)).unwrap();
+        let keeps_mark = || {
+            std::fs::write(&mark, []).unwrap();
+            make_in_memory((pod, "cache"), &place, 1 << 20).unwrap();
+            mark.exists()
+        };
+        let kept = [keeps_mark(), keeps_mark()];
+        unmount_below(pod).unwrap();
+        assert_eq!(kept, [false, true]);
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn is_given(volume: &Path, group: u32) -> io::Result<bool> {
     Ok(metadata.gid() == group && metadata.mode() & wanted == wanted)
 }
 
-/// Gives the volume and everything in it to the group.
+/// Gives the volume and everything in it to the group. The root changes last, so [`is_given`] is false after an interruption.
 pub(super) fn give(volume: &Path, group: u32) -> io::Result<()> {
     give_opened(&open(volume, FLAGS, Mode::empty())?, group, 0)
 }
@@ -46,18 +46,19 @@ fn give_opened(entry: &OwnedFd, group: u32, depth: usize) -> io::Result<()> {
         return Ok(());
     }
     let added = if metadata.is_dir() {
+        give_children(entry, group, depth)?;
         WRITABLE | OF_DIRECTORY
     } else {
         WRITABLE
     };
     std::os::unix::fs::chown(&place, None, Some(group))?;
     let mode = (metadata.mode() & MODE_BITS) | added;
-    std::fs::set_permissions(&place, std::fs::Permissions::from_mode(mode))?;
-    if !metadata.is_dir() {
-        return Ok(());
-    }
-    for name in std::fs::read_dir(&place)? {
-        match openat(entry, name?.file_name().as_os_str(), FLAGS, Mode::empty()) {
+    std::fs::set_permissions(&place, std::fs::Permissions::from_mode(mode))
+}
+
+fn give_children(directory: &OwnedFd, group: u32, depth: usize) -> io::Result<()> {
+    for name in std::fs::read_dir(place_of(directory))? {
+        match openat(directory, name?.file_name().as_os_str(), FLAGS, Mode::empty()) {
             Ok(opened) => give_opened(&opened, group, depth + 1)?,
             // It was removed in the meantime.
             Err(Errno::ENOENT) => {}
@@ -97,5 +98,15 @@ mod tests {
         let deep = metadata(&volume.join("deep"));
         assert_eq!((deep.gid(), deep.mode() & MODE_BITS), (1_001, 0o2775));
         assert_ne!(metadata(&outside).gid(), 1_001);
+    }
+
+    #[test]
+    fn a_volume_that_is_given_in_part_does_not_count_as_given() {
+        let directory = tempfile::tempdir().unwrap();
+        let volume = directory.path();
+        let group = std::fs::metadata(volume).unwrap().gid();
+        std::fs::create_dir_all(volume.join("a/".repeat(DEPTH_MAX + 1))).unwrap();
+        assert!(give(volume, group).is_err());
+        assert!(!is_given(volume, group).unwrap());
     }
 }

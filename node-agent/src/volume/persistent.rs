@@ -9,18 +9,13 @@ use crate::paths::{Layout, join_component, remove_tree};
 use crate::pod::References;
 use crate::pod::env::ConfigProblem;
 use crate::runtime::PodIdentity;
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use trireme_proto::api::core::v1::{HostPathVolumeSource, PersistentVolume, PersistentVolumeSource, Volume};
 
 /// Annotation of a volume whose directory this agent makes and removes.
 const LOCAL_VOLUME_NODE: &str = "trireme.io/local-volume-node";
-
-/// Mode of a new directory, as Rancher's local-path provisioner sets it.
-const DIRECTORY_MODE: u32 = 0o777;
-const ALL_MODE_BITS: u32 = 0o7777;
 
 /// Place of a persistent volume on the node.
 #[derive(Clone, Debug, PartialEq)]
@@ -139,16 +134,9 @@ fn own_directory(layout: &Layout, volume: &PersistentVolume) -> io::Result<PathB
 
 /// Makes the directory of a volume if it does not exist. All users can write to it, until the pod sets another mode.
 pub(super) fn make(directory: &Path) -> io::Result<()> {
-    // Linux applies the process's mask to the mode of a new directory, so a second call opens it. An agent that dies in
-    // between leaves a directory without any permission, which the next agent opens.
-    match std::fs::DirBuilder::new().mode(0o0).create(directory) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-        _ => {}
-    }
-    if std::fs::metadata(directory)?.permissions().mode() & ALL_MODE_BITS != 0 {
+    if !super::make_open_directory(directory)? {
         return Ok(());
     }
-    std::fs::set_permissions(directory, Permissions::from_mode(DIRECTORY_MODE))?;
     // Data that a pod has synced must not lose its directory with the machine's power.
     match directory.parent() {
         Some(parent) => File::open(parent)?.sync_all(),
@@ -169,6 +157,9 @@ pub(crate) fn remove(layout: &Layout, volume: &PersistentVolume) -> io::Result<(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::volume::OPEN_DIRECTORY_MODE;
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
     use trireme_proto::api::core::v1::{LocalVolumeSource, ObjectReference, PersistentVolumeSpec};
     use trireme_proto::api::meta::v1::ObjectMeta;
 
@@ -251,11 +242,11 @@ mod tests {
     fn a_new_directory_is_open_and_keeps_the_mode_that_a_pod_sets() {
         let directory = tempfile::tempdir().unwrap();
         let volume = directory.path().join("pvc-1");
-        let mode = || std::fs::metadata(&volume).unwrap().permissions().mode() & ALL_MODE_BITS;
+        let mode = || std::fs::metadata(&volume).unwrap().permissions().mode() & 0o7777;
         make(&volume).unwrap();
-        assert_eq!(mode(), DIRECTORY_MODE);
+        assert_eq!(mode(), OPEN_DIRECTORY_MODE);
         // An agent died before it could open the directory.
-        for (left, expected) in [(0, DIRECTORY_MODE), (0o700, 0o700)] {
+        for (left, expected) in [(0, OPEN_DIRECTORY_MODE), (0o700, 0o700)] {
             std::fs::set_permissions(&volume, Permissions::from_mode(left)).unwrap();
             make(&volume).unwrap();
             assert_eq!(mode(), expected);

@@ -46,6 +46,36 @@ pub(crate) fn resolve(container: &mut ContainerConfig, pod_directory: &Path, is_
     Ok(())
 }
 
+/// Removes the host's mounts for a container that has started, or has failed to. A running container has its own copies.
+///
+/// A pod can move a mounted directory to a very long path, and runc starts no container while the host's table of mounts has
+/// such a line. The places go too, so that a late start fails instead of mounting empty directories.
+pub(crate) fn release(pod_directory: &Path, container: &str) -> io::Result<()> {
+    for volume in entries(&pod_directory.join(MOUNTS))? {
+        for place in entries(&join_component(&volume, container).map_err(io::Error::other)?)? {
+            detach(&place);
+            if place.is_dir() {
+                std::fs::remove_dir(&place)?;
+            } else {
+                std::fs::remove_file(&place)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Lists a directory that may be missing.
+fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    match std::fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries?.map(|entry| Ok(entry?.path())).collect(),
+    }
+}
+
+fn detach(place: &Path) {
+    while umount2(place, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).is_ok() {}
+}
+
 /// Unmounts the parts of volumes that a pod's containers had.
 pub(crate) fn unmount(pod_directory: &Path) -> io::Result<()> {
     unmount_below(&pod_directory.join(MOUNTS))
@@ -147,7 +177,7 @@ fn descriptor_path(descriptor: &OwnedFd) -> PathBuf {
 
 /// Mounts the opened directory at `place`. Replaces the mount of an earlier run.
 fn bind(part: &OwnedFd, place: &Path) -> io::Result<()> {
-    while umount2(place, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).is_ok() {}
+    detach(place);
     let source = descriptor_path(part);
     if std::fs::metadata(&source)?.is_dir() {
         if place.is_file() {
@@ -300,6 +330,17 @@ mod tests {
         assert_eq!(std::fs::read_to_string(paths[0].join("file")).unwrap(), "kept");
         assert_eq!(std::fs::read_to_string(paths[1]).unwrap(), "kept");
         assert!(resolve(&mut again.clone(), &pod, true).is_err(), "the link leads out");
+
+        let mut other = ContainerConfig {
+            name: "other".to_owned(),
+            mounts: vec![mount_of("moved"), mount_of("moved/file")],
+            ..ContainerConfig::default()
+        };
+        resolve(&mut other, &pod, true).unwrap();
+        release(&pod, "other").unwrap();
+        assert!(other.mounts.iter().all(|mount| !mount.host_path.exists()));
+        assert_eq!(crate::mounts::below(&pod).unwrap(), paths);
+
         super::super::remove(&layout, &identity).unwrap();
         assert!(!pod.exists());
         assert_eq!(std::fs::read_to_string(host.join("moved/file")).unwrap(), "kept");

@@ -3,6 +3,7 @@
 //! Servers create them. Each is kept until it is due for renewal, so that an agent asks rarely.
 
 use crate::limits::{POD_TOKENS_MAX, TOKEN_RENEWAL_PERCENT, TOKEN_RENEWAL_PERIOD_MAX};
+use crate::paths::open_shared;
 use crate::pod::spec::spec_of;
 use crate::runtime::PodIdentity;
 use crate::session::connection::Cluster;
@@ -92,7 +93,7 @@ impl Tokens {
                     Err(error) => known
                         .filter(|known| now < known.expires_at)
                         .map(|known| known.token)
-                        .or_else(|| std::fs::read_to_string(volumes?.join(file)).ok())
+                        .or_else(|| open_shared(&volumes?.join(file)).and_then(std::io::read_to_string).ok())
                         .ok_or_else(|| format!("cannot get a token for the pod's service account: {error}"))?,
                 },
             };

@@ -3,7 +3,7 @@
 use super::super::TerminationMessage;
 use crate::limits;
 use crate::logs::{Formatter, LogOptions};
-use crate::paths::make_private_directory;
+use crate::paths::{create_shared, make_private_directory, open_shared};
 use std::collections::BTreeMap;
 use std::io::{self, SeekFrom};
 use std::os::unix::fs::PermissionsExt as _;
@@ -34,7 +34,7 @@ pub(super) fn make_file(message: &TerminationMessage) -> io::Result<()> {
     if let Some(parent) = message.host_path.parent() {
         make_private_directory(parent)?;
     }
-    std::fs::write(&message.host_path, [])?;
+    create_shared(&message.host_path)?;
     std::fs::set_permissions(&message.host_path, std::fs::Permissions::from_mode(FILE_MODE))
 }
 
@@ -56,7 +56,7 @@ pub(super) async fn message(annotations: &BTreeMap<String, String>, status: &cri
 
 async fn start_of(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
-    let file = File::open(path).await?;
+    let file = File::from_std(open_shared(path)?);
     file.take(limits::TERMINATION_MESSAGE_MAX_BYTES)
         .read_to_end(&mut bytes)
         .await?;
