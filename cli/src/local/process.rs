@@ -140,6 +140,17 @@ pub(crate) fn spawn(arguments: &[String], token: Option<&str>, log: &Path) -> Re
     })
 }
 
+/// Writes the record of a new process. Kills the process if that fails, because `down` could not stop it.
+pub(crate) fn record_or_kill(child: &mut Child, path: &Path) -> Result<()> {
+    let written = ProcessRecord::of(child.id().cast_signed()).map_or(Ok(()), |record| record.write(path));
+    if written.is_err() {
+        // The process may have exited.
+        let _ = child.kill();
+        let _ = child.wait();
+    }
+    written
+}
+
 /// Returns the last lines of a log.
 pub(crate) fn log_tail(log: &Path) -> Vec<String> {
     let text = std::fs::read(log).unwrap_or_default();
@@ -209,5 +220,13 @@ mod tests {
         let record = ProcessRecord { pid: 7, start_ticks: 8 };
         record.write(&path).unwrap();
         assert_eq!(ProcessRecord::read(&path), Some(record));
+    }
+
+    #[test]
+    fn a_process_without_a_record_does_not_run() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut child = Command::new("sleep").arg("60").spawn().unwrap();
+        assert!(record_or_kill(&mut child, &directory.path().join("missing/pid")).is_err());
+        assert!(!child.wait().unwrap().success());
     }
 }

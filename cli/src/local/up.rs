@@ -26,7 +26,7 @@ use crate::exit::{Exit, Failure};
 use crate::limits;
 use crate::local::layout::Layout;
 use crate::local::plan::{Plan, ServerPlan, Wish};
-use crate::local::process::{ProcessRecord, spawn};
+use crate::local::process::{ProcessRecord, record_or_kill, spawn};
 use crate::local::progress::Progress;
 use crate::object::Object;
 
@@ -201,11 +201,9 @@ impl Up {
             self.progress.step(format!("{name} is already running"));
             return Ok(());
         }
-        let child = spawn(arguments, token, &self.layout.log(name))?;
-        let pid = i32::try_from(child.id()).context("a process id fits")?;
-        if let Some(record) = ProcessRecord::of(pid) {
-            record.write(&self.layout.pid(name))?;
-        }
+        let mut child = spawn(arguments, token, &self.layout.log(name))?;
+        record_or_kill(&mut child, &self.layout.pid(name))?;
+        let pid = child.id();
         self.progress.step(format!("{name} started (process {pid})"));
         self.children.push((name.to_owned(), child));
         Ok(())

@@ -47,15 +47,17 @@ impl ClusterKey {
         })
     }
 
-    /// Writes the key beside the authority, unless it can be derived from it.
+    /// Writes the key beside the authority, unless it can be derived from it. An existing file is always replaced: an interrupted
+    /// join can leave the key of another cluster.
     ///
     /// # Errors
     /// [`PkiError::File`].
     pub fn save(&self, directory: &Path, authority: &CertificateAuthority) -> Result<(), PkiError> {
-        if *self == Self::of(authority) {
+        let path = directory.join(FILE);
+        if *self == Self::of(authority) && !path.exists() {
             return Ok(());
         }
-        files::write_private(&directory.join(FILE), self.to_text().as_bytes())
+        files::write_private(&path, self.to_text().as_bytes())
     }
 
     /// Parses the text of a key.
@@ -98,5 +100,22 @@ impl ClusterKey {
 impl std::fmt::Debug for ClusterKey {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("ClusterKey")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_of_an_interrupted_join_is_replaced() {
+        let directory = tempfile::tempdir().expect("directory");
+        let path = directory.path();
+        let now = jiff::Timestamp::from_second(1_800_000_000).expect("in range");
+        let authority = CertificateAuthority::create("a", now).expect("CA");
+        ClusterKey([7; KEY_BYTES]).save(path, &authority).expect("saved");
+        let own = ClusterKey::of(&authority);
+        own.save(path, &authority).expect("saved");
+        assert_eq!(ClusterKey::load(path, &authority).expect("loaded"), own);
     }
 }

@@ -173,6 +173,7 @@ impl Containerd {
         let path = configuration_file(&config);
         let is_same = std::fs::read_to_string(&path).is_ok_and(|present| present == configuration);
         let containerd = Self { config };
+        containerd.record_running()?;
         if is_same && containerd.answers().await {
             tracing::info!(socket = %containerd.config.socket().display(), "adopted the running containerd");
         } else {
@@ -304,6 +305,25 @@ impl Containerd {
             .then(|| Pid::from_raw(pid))
     }
 
+    fn record(&self, pid: i32) -> Result<(), ContainerdError> {
+        let path = self.pid_file();
+        replace_file(&path, pid.to_string().as_bytes(), 0o600).map_err(|source| ContainerdError::Write { path, source })
+    }
+
+    /// Records a containerd that an agent has started just before it was killed. Without the pid file, no agent could stop it.
+    fn record_running(&self) -> Result<(), ContainerdError> {
+        if self.recorded_pid().is_some() {
+            return Ok(());
+        }
+        let end = format!("containerd\0--config\0{}\0", configuration_file(&self.config).display());
+        let is_own = |pid: &i32| {
+            std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|command| command.ends_with(end.as_bytes()))
+        };
+        leftovers::processes()
+            .find(is_own)
+            .map_or(Ok(()), |pid| self.record(pid))
+    }
+
     async fn spawn(&self) -> Result<(), ContainerdError> {
         let _ = self.stop().await;
         let socket = self.config.socket();
@@ -331,9 +351,7 @@ impl Containerd {
             .map_err(ContainerdError::Spawn)?;
         // The child is not a process group leader, so `setsid` does not fork and the child's id is containerd's.
         if let Some(pid) = child.id() {
-            let path = self.pid_file();
-            replace_file(&path, pid.to_string().as_bytes(), 0o600)
-                .map_err(|source| ContainerdError::Write { path, source })?;
+            self.record(pid.cast_signed())?;
         }
         let inventory = self.await_service(&mut child).await?;
         leftovers.remove_unused(&inventory, &socket);
@@ -593,5 +611,31 @@ mod tests {
         }
         .socket();
         assert!(socket.display().to_string().len() < 100);
+    }
+
+    #[test]
+    fn a_containerd_without_a_pid_file_is_found() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = ContainerdConfig {
+            directory: directory.path().to_owned(),
+            run_directory: directory.path().to_owned(),
+            ..config()
+        };
+        let containerd = Containerd { config };
+        containerd.record_running().unwrap();
+        assert_eq!(containerd.recorded_pid(), None);
+        // The shell has the arguments of containerd, and runs until its input ends.
+        let mut child = std::process::Command::new("sh")
+            .args(["-c", "echo; read line", "containerd", "--config"])
+            .arg(configuration_file(&containerd.config))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        std::io::Read::read_exact(child.stdout.as_mut().unwrap(), &mut [0]).unwrap();
+        containerd.record_running().unwrap();
+        let found = containerd.recorded_pid();
+        child.wait().unwrap();
+        assert_eq!(found, Some(Pid::from_raw(child.id().cast_signed())));
     }
 }

@@ -113,7 +113,7 @@ fn shims(socket: &Path) -> Vec<i32> {
 }
 
 /// Returns the ids of all processes.
-fn processes() -> impl Iterator<Item = i32> {
+pub(super) fn processes() -> impl Iterator<Item = i32> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }

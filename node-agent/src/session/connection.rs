@@ -141,9 +141,7 @@ impl Cluster {
     pub(crate) async fn renew(&self) -> Result<(), RenewError> {
         let Renewed { identity, ca_pem } = renew(&self.client).await?;
         if let Some(store) = &self.store {
-            // Until the certificate is stored, too, the old one is valid with both lists.
-            store.save_authorities(&ca_pem)?;
-            store.save_identity(&identity)?;
+            store.save_renewed(&identity, &ca_pem)?;
         }
         self.client.connection().set_identity(&identity, &ca_pem)?;
         Ok(())

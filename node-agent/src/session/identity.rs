@@ -112,7 +112,14 @@ impl IdentityStore {
         self.save_identity(&credentials.identity)
     }
 
-    pub(crate) fn save_authorities(&self, ca_pem: &str) -> io::Result<()> {
+    /// Stores a renewed certificate, and then the authorities. An agent with the cluster's present authorities requests no
+    /// certificate, so they must not be on disk before it.
+    pub(crate) fn save_renewed(&self, identity: &Identity, ca_pem: &str) -> io::Result<()> {
+        self.save_identity(identity)?;
+        self.save_authorities(ca_pem)
+    }
+
+    fn save_authorities(&self, ca_pem: &str) -> io::Result<()> {
         self.write(CA_FILE, ca_pem.as_bytes())
     }
 
@@ -210,5 +217,24 @@ mod tests {
         assert_eq!(loaded.servers, credentials.servers);
         let file = directory.path().join("identity").join(IDENTITY_FILE);
         assert_eq!(std::fs::metadata(file).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn new_authorities_are_not_stored_without_their_certificate() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = IdentityStore::open(&Layout::new(directory.path().to_owned())).unwrap();
+        store.save_authorities("old").unwrap();
+        let identity = Identity {
+            cert_pem: "certificate".to_owned(),
+            key_pem: "key".to_owned(),
+        };
+        let authorities = || std::fs::read_to_string(store.directory.join(CA_FILE)).unwrap();
+        let obstacle = store.directory.join(IDENTITY_FILE);
+        std::fs::create_dir(&obstacle).unwrap();
+        assert!(store.save_renewed(&identity, "new").is_err());
+        assert_eq!(authorities(), "old");
+        std::fs::remove_dir(&obstacle).unwrap();
+        store.save_renewed(&identity, "new").unwrap();
+        assert_eq!(authorities(), "new");
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! `images/<id>/` contains `root/` and `settings.json`. `names/<hash of name>` contains the id, and
 //! `names/<hash of name>.name` the name. An image is unpacked in
-//! a temporary directory and then renamed, so it is always complete.
+//! a temporary directory and then renamed, so it is complete if it has `settings.json`. A removal deletes that file first.
 
 use super::super::{ImageInfo, ImageUser, RuntimeError};
 use crate::image::{Archive, ArchiveImage, ImageError, ImageSettings, normalise};
@@ -60,7 +60,10 @@ impl ImageStore {
     fn place(&self, archive: &Archive, image: &ArchiveImage) -> Result<(), RuntimeError> {
         let place = paths::join_component(&self.images, &image.id).map_err(ImageError::from)?;
         if place.exists() {
-            return Ok(());
+            if place.join(SETTINGS_FILE).exists() {
+                return Ok(());
+            }
+            paths::remove_tree(&place).map_err(io("unpacking an image"))?;
         }
         let temporary = self.images.join(format!("{}.new", image.id));
         paths::remove_tree(&temporary).map_err(io("unpacking an image"))?;
@@ -126,7 +129,9 @@ impl ImageStore {
         if is_named {
             return Ok(());
         }
-        paths::remove_tree(&self.images.join(&image.id)).map_err(io("removing an image"))
+        let place = self.images.join(&image.id);
+        std::fs::remove_file(place.join(SETTINGS_FILE)).map_err(io("removing an image"))?;
+        paths::remove_tree(&place).map_err(io("removing an image"))
     }
 
     pub(super) fn info(&self, name: &str) -> Result<Option<ImageInfo>, RuntimeError> {
@@ -153,4 +158,28 @@ impl ImageStore {
 
 fn io(operation: &'static str) -> impl FnOnce(std::io::Error) -> RuntimeError {
     move |source| RuntimeError::Io { operation, source }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::{PAUSE_IMAGE, write_pause_image};
+
+    #[test]
+    fn an_image_whose_removal_was_interrupted_can_be_imported() {
+        let directory = tempfile::tempdir().unwrap();
+        let archive = directory.path().join("pause.tar");
+        write_pause_image(&archive).unwrap();
+        let store = ImageStore::open(directory.path()).unwrap();
+        store.import(&archive).unwrap();
+        let image = store.find(PAUSE_IMAGE).unwrap().unwrap();
+        let program = image.root.join("pause");
+        for file in [&image.root.with_file_name(SETTINGS_FILE), &program] {
+            std::fs::remove_file(file).unwrap();
+        }
+        store.import(&archive).unwrap();
+        assert!(program.exists());
+        store.remove(PAUSE_IMAGE).unwrap();
+        assert!(!image.root.exists());
+    }
 }
