@@ -201,6 +201,13 @@ pub const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub const HISTORY_MIN_AGE: Duration = Duration::from_secs(5 * 60);
 /// Minimum number of latest revisions that are never compacted.
 pub const HISTORY_MIN_REVISIONS: i64 = 100_000;
+/// The history loses its minimum number of revisions if the free space is less than this multiple of its size.
+pub const HISTORY_LARGE_FACTOR: u64 = 4;
+/// The history also loses its minimum age if the free space is less than this multiple of its size. A merge of RocksDB's
+/// files can need as much room as the history takes.
+pub const HISTORY_TOO_LARGE_FACTOR: u64 = 2;
+/// Minimum age of changes in such a history. It lets watches resume and lists finish.
+pub const HISTORY_SHORTENED_AGE: Duration = Duration::from_secs(10);
 /// Interval between compactions, unless the history is configured to be shorter.
 pub const COMPACTION_PERIOD: Duration = Duration::from_secs(30);
 /// Shortest interval between compactions.

@@ -21,6 +21,8 @@ use crate::view::split_event;
 pub struct CompactStep {
     /// Number of removed rows in the table `Data`.
     pub removed_rows: usize,
+    /// Size of the removed versions in bytes, without compression.
+    pub removed_bytes: usize,
     /// Size of the written batch in bytes.
     pub written_bytes: usize,
     /// True if more versions are left.
@@ -40,6 +42,7 @@ pub fn compact_step_of<S: Storage>(storage: &S, events: usize) -> Result<Compact
     if removed.revision >= watermark {
         return Ok(CompactStep {
             removed_rows: 0,
+            removed_bytes: 0,
             written_bytes: 0,
             more: false,
         });
@@ -51,6 +54,7 @@ pub fn compact_step_of<S: Storage>(storage: &S, events: usize) -> Result<Compact
     index.seek(&keys::event_key(removed.revision, removed.sub))?;
     let mut done = CompactionProgress::before(watermark);
     let mut seen = 0;
+    let mut removed_bytes = 0;
     while let Some((key, value)) = index.entry() {
         let (revision, sub) = keys::split_event_key(key)?;
         if seen == events {
@@ -59,7 +63,7 @@ pub fn compact_step_of<S: Storage>(storage: &S, events: usize) -> Result<Compact
         }
         seen += 1;
         let (kind, user_key) = split_event(value)?;
-        remove_replaced(&mut versions, user_key, revision, &mut batch)?;
+        removed_bytes += remove_replaced(&mut versions, user_key, revision, &mut batch)?;
         if kind == EventKind::Delete {
             batch.delete(Table::Data, keys::data_key(user_key, revision));
         }
@@ -77,6 +81,7 @@ pub fn compact_step_of<S: Storage>(storage: &S, events: usize) -> Result<Compact
     storage.write(batch)?;
     Ok(CompactStep {
         removed_rows,
+        removed_bytes,
         written_bytes,
         more,
     })
@@ -89,13 +94,14 @@ pub fn backlog<R: StorageRead>(reader: &R) -> Result<u64, StorageError> {
     Ok(u64::try_from(watermark - removed.revision).unwrap_or(0))
 }
 
-/// Removes the version that the change of a key at `revision` replaced. Earlier changes removed older ones.
+/// Removes the version that the change of a key at `revision` replaced, and returns its size in bytes. Earlier changes
+/// removed older ones.
 fn remove_replaced<C: Cursor>(
     versions: &mut C,
     user_key: &[u8],
     revision: Revision,
     batch: &mut WriteBatch,
-) -> Result<(), StorageError> {
+) -> Result<usize, StorageError> {
     let target = keys::data_key(user_key, revision);
     versions.seek(&target)?;
     let escaped = &target[..target.len() - size_of::<Revision>()];
@@ -103,14 +109,15 @@ fn remove_replaced<C: Cursor>(
         && found == target
     {
         if Record::decode(value)?.is_first() {
-            return Ok(());
+            return Ok(0);
         }
         versions.next()?;
     }
-    if let Some((found, _)) = versions.entry()
+    if let Some((found, value)) = versions.entry()
         && found.starts_with(escaped)
     {
         batch.delete(Table::Data, found.to_vec());
+        return Ok(found.len() + value.len());
     }
-    Ok(())
+    Ok(0)
 }

@@ -109,6 +109,14 @@ impl Backend {
         }
     }
 
+    /// Compacts the files of all versions. Blocking.
+    pub(crate) fn merge_data(&self) {
+        match &self.kind {
+            Kind::Rocks(storage) => storage.merge_data(),
+            Kind::Memory(..) => {}
+        }
+    }
+
     /// Removes the files once the last reader has finished.
     pub(crate) fn retire(&self) {
         if let Some(dir) = &self.dir {

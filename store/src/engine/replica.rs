@@ -78,6 +78,8 @@ pub struct Engine {
     /// Only one removal of compacted versions runs at a time.
     compaction: Mutex<()>,
     pub(super) unflushed_bytes: AtomicUsize,
+    /// Size of the versions that were removed since [`Engine::merge_data`], in bytes.
+    pub(super) removed_bytes: AtomicUsize,
     /// The change index was merged up to this revision.
     pub(super) events_merged: AtomicI64,
     pub(super) counts: Counts,
@@ -151,6 +153,7 @@ impl Engine {
             persistence: Mutex::new(Persistence { location, flushed }),
             compaction: Mutex::new(()),
             unflushed_bytes: AtomicUsize::new(0),
+            removed_bytes: AtomicUsize::new(0),
             events_merged: AtomicI64::new(compacted),
             counts: Counts::default(),
             blocking_reads: Arc::new(Semaphore::new(BLOCKING_READS)),

@@ -131,6 +131,14 @@ impl RocksStorage {
             .compact_range_cf_opt(self.family(Table::Events), None::<&[u8]>, Some(upper), &options);
     }
 
+    /// Compacts all files of the table `Data`. Blocking, while reads and writes continue.
+    pub(crate) fn merge_data(&self) {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        self.db
+            .compact_range_cf_opt(self.family(Table::Data), None::<&[u8]>, None::<&[u8]>, &options);
+    }
+
     fn property(&self, table: Table, name: &str) -> u64 {
         let found = self.db.property_int_value_cf(self.family(table), name);
         found.ok().flatten().unwrap_or(0)

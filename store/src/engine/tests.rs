@@ -332,6 +332,34 @@ async fn space_comes_back_by_itself() {
 }
 
 #[test]
+fn a_merge_returns_the_space_of_few_large_versions() {
+    const VERSIONS: u64 = 20;
+    const VERSION_BYTES: u64 = 100_000;
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    for index in 1..=VERSIONS {
+        let value: String = (0..100).map(|part| incompressible(index * 100 + part)).collect();
+        engine
+            .apply_chunk([entry(index, Some(&put_of("large", &value)))])
+            .unwrap();
+    }
+    engine.flush().unwrap();
+    let full = engine.state_usage().unwrap();
+    // Among these rows the deletions are too few to make RocksDB merge the file.
+    fill(&engine, VERSIONS + 1..100);
+    let compact = Command::Compact {
+        revision: engine.revision(),
+    };
+    engine.apply_chunk([entry(100, Some(&compact))]).unwrap();
+    while engine.compact_step().unwrap() {}
+    assert!(engine.state_usage().unwrap().removed_bytes >= (VERSIONS - 1) * VERSION_BYTES);
+    engine.merge_data();
+    let left = engine.state_usage().unwrap();
+    assert_eq!(left.removed_bytes, 0);
+    assert!(left.content_bytes < full.content_bytes / 2, "{full:?} {left:?}");
+}
+
+#[test]
 fn a_state_in_memory_is_found_again_as_it_was_flushed() {
     let simulated = Arc::new(SimulatedStorage::new(|| false));
     let engine = Engine::open_simulated(&simulated).unwrap();

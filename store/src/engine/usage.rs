@@ -32,6 +32,15 @@ pub struct StateUsage {
     pub database_bytes: u64,
     /// Estimated size of the data in it, in bytes. The rest is freed by later merges of files. 0 for a state in memory.
     pub content_bytes: u64,
+    /// Size of the versions that were removed since [`Engine::merge_data`], in bytes. Some can still be in the files.
+    pub removed_bytes: u64,
+}
+
+impl StateUsage {
+    /// Estimated size of the history and the index in bytes, with removed versions that are still in the files.
+    pub fn history_bytes(&self) -> u64 {
+        self.database_bytes.saturating_sub(self.live_bytes)
+    }
 }
 
 impl Engine {
@@ -50,6 +59,7 @@ impl Engine {
             unremoved_revisions: compact::backlog(&storage.snapshot())?,
             database_bytes: storage.database_bytes(),
             content_bytes: storage.estimated_bytes(),
+            removed_bytes: self.removed_bytes.load(Ordering::Relaxed) as u64,
         })
     }
 
@@ -65,7 +75,15 @@ impl Engine {
         }
         // Deletions are written too, and count as unflushed.
         self.unflushed_bytes.fetch_add(step.written_bytes, Ordering::Relaxed);
+        self.removed_bytes.fetch_add(step.removed_bytes, Ordering::Relaxed);
         Ok(step.more)
+    }
+
+    /// Returns the space of removed versions to the file system now. It rewrites all other versions, so the disk must have
+    /// room for them. Blocking, while reads and writes continue.
+    pub fn merge_data(&self) {
+        self.removed_bytes.store(0, Ordering::Relaxed);
+        self.storage().merge_data();
     }
 
     /// Removes compacted versions for up to [`REMOVAL_TURN`], with pauses as long as the steps. Returns whether more

@@ -19,12 +19,13 @@ use trireme_proto::peer::v1 as proto;
 
 use super::node::Node;
 use super::pool::Purpose;
+use super::retention::fullest_disk;
 use super::view::Member;
 use crate::blocking;
 use crate::integrity::{Difference, Verdict, judge};
 use crate::kv::KvError;
 use crate::limits;
-use crate::space::Reserve;
+use crate::space::{DiskSpace, Reserve};
 
 /// Prefix of the causes of disk alarms that this task raises. It clears no others.
 const DISK_CAUSE: &str = "its disk has only";
@@ -147,9 +148,10 @@ impl IntegrityMonitor {
         loop {
             let round = async {
                 ticks.tick().await;
-                if self.node.views.leadership.borrow().is_some()
-                    && let Err(error) = self.round().await
-                {
+                let leads = self.node.views.leadership.borrow().is_some();
+                if !leads {
+                    self.node.fullest_disk.send_replace(DiskSpace::default());
+                } else if let Err(error) = self.round().await {
                     // The next round tries again.
                     tracing::debug!(%error, "cannot update the alarms; the next round tries again");
                 }
@@ -173,6 +175,12 @@ impl IntegrityMonitor {
             .filter_map(|(id, condition)| Some((id, condition?)))
             .collect();
         conditions.insert(own, self.node.condition());
+        let in_service = conditions.values().filter(|condition| condition.quarantine.is_empty());
+        let disks = in_service.map(|condition| DiskSpace {
+            free_bytes: condition.free_bytes,
+            low: condition.low_space,
+        });
+        self.node.fullest_disk.send_replace(fullest_disk(disks));
         self.clear_alarms_of_removed(&members).await?;
         self.update_alarms(&conditions).await?;
         self.compare_hashes(&members, &conditions).await

@@ -18,7 +18,9 @@ use trireme_proto::release::UNSUPPORTED_VERSION;
 
 use super::node::Node;
 use super::outgoing::LogStatus;
+use super::retention::{Retention, is_merge_due};
 use crate::blocking;
+use crate::engine::StateUsage;
 use crate::limits;
 use crate::quarantine::{self, Gate};
 
@@ -35,6 +37,8 @@ pub(crate) struct MaintenanceTask {
     flushed_at: Instant,
     bytes_at_snapshot: u64,
     index_at_snapshot: u64,
+    /// True while the history is kept for less than its minimum age.
+    is_shortened: bool,
 }
 
 impl MaintenanceTask {
@@ -44,6 +48,7 @@ impl MaintenanceTask {
             flushed_at: Instant::now(),
             bytes_at_snapshot: 0,
             index_at_snapshot: 0,
+            is_shortened: false,
         }
     }
 
@@ -68,8 +73,12 @@ impl MaintenanceTask {
                         broken = true;
                         storage_failed(&self.node.gate, &what);
                     }
-                    _ = compaction.tick() => self.compact_history().await,
+                    _ = compaction.tick() => {
+                        let retention = self.fit_retention().await;
+                        self.compact_history(retention).await;
+                    }
                     _ = upkeep.tick() => {
+                        self.compact_shortened_history().await;
                         self.maintain_state().await;
                         self.purge_older_version().await;
                     }
@@ -84,16 +93,41 @@ impl MaintenanceTask {
         }
     }
 
-    async fn compact_history(&mut self) {
+    /// Returns the retention that the disks of all servers allow.
+    async fn fit_retention(&mut self) -> Retention {
         let node = &self.node;
-        let engine = node.engine.clone();
-        // Another component handles an error of the storage.
-        let used = blocking::run(move || engine.state_usage().ok()).await.ok().flatten();
-        let history_bytes = used.map_or(0, |used| used.database_bytes.saturating_sub(used.live_bytes));
+        let replaced = *node.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        let wanted = replaced.unwrap_or(node.config.retention);
+        let space = *node.fullest_disk.borrow();
+        // Followers and simulated servers know no free space.
+        let history_bytes = match space.free_bytes {
+            0 => 0,
+            _ => state_usage(node).await.history_bytes(),
+        };
+        let fitted = wanted.fitted(history_bytes, space);
+        let is_shortened = fitted.min_age < wanted.min_age;
+        if is_shortened && !self.is_shortened {
+            tracing::warn!(
+                history_bytes,
+                free_bytes = space.free_bytes,
+                "the history would fill a disk; compacting changes that are younger than history-min-age"
+            );
+        }
+        self.is_shortened = is_shortened;
+        fitted
+    }
+
+    /// Compacts a history that would fill a disk. It cannot wait for the next regular compaction.
+    async fn compact_shortened_history(&mut self) {
+        let retention = self.fit_retention().await;
+        if self.is_shortened {
+            self.compact_history(retention).await;
+        }
+    }
+
+    async fn compact_history(&self, retention: Retention) {
+        let node = &self.node;
         let (revision, compacted) = (node.engine.revision(), node.engine.compacted_revision());
-        let retention = *node.retention.lock().unwrap_or_else(PoisonError::into_inner);
-        let space = *node.space.borrow();
-        let retention = retention.unwrap_or(node.config.retention).fitted(history_bytes, space);
         let expendable = {
             let mut clock = node.history.lock().unwrap_or_else(PoisonError::into_inner);
             let now = Instant::now();
@@ -185,6 +219,37 @@ impl MaintenanceTask {
             tracing::warn!(error, "cannot purge the log yet");
         }
     }
+}
+
+/// Task that frees the space of removed versions when this server's disk needs it. A merge can take minutes, so it does not
+/// run in [`MaintenanceTask`].
+pub(crate) async fn reclaim_space(node: Arc<Node>, stop: CancellationToken) {
+    let mut ticks = tokio::time::interval(MAINTENANCE_PERIOD);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let round = async {
+            ticks.tick().await;
+            let space = *node.space.borrow();
+            let used = state_usage(&node).await;
+            if is_merge_due(&used, space) {
+                let engine = node.engine.clone();
+                // This fails only if the runtime ends.
+                let _ = blocking::run(move || engine.merge_data()).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            () = round => {}
+        }
+    }
+}
+
+/// Returns the disk usage of the state; zeros after an error of the storage, which another component handles.
+async fn state_usage(node: &Node) -> StateUsage {
+    let engine = node.engine.clone();
+    let used = blocking::run(move || engine.state_usage().ok()).await;
+    used.ok().flatten().unwrap_or_default()
 }
 
 impl Node {

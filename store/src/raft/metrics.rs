@@ -254,7 +254,7 @@ fn state(node: &Node, page: &mut Page) {
     page.gauge(
         "trireme_store_history_bytes",
         "Estimated size of the history and the index, without live data.",
-        used.content_bytes.saturating_sub(used.live_bytes) as f64,
+        used.history_bytes() as f64,
     );
     page.gauge(
         "trireme_store_unremoved_revisions",

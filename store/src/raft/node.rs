@@ -19,7 +19,7 @@ use super::identity::{Identity, IdentityError};
 use super::integrity_monitor::{self, IntegrityMonitor};
 use super::lease;
 use super::log::{LogOpenError, LogStore};
-use super::maintenance::MaintenanceTask;
+use super::maintenance::{MaintenanceTask, reclaim_space};
 use super::metrics::{ProposalMetrics, ReadMetrics, ReplicaMetrics, SnapshotMetrics};
 use super::network::NetworkFactory;
 use super::outgoing::OutgoingSnapshots;
@@ -122,6 +122,8 @@ pub(crate) struct Node {
     pub(crate) samples: Arc<Mutex<Samples>>,
     /// Free disk space.
     pub(crate) space: watch::Sender<DiskSpace>,
+    /// Free space of the server that has the least. Only the leader measures it.
+    pub(crate) fullest_disk: watch::Sender<DiskSpace>,
     pub(crate) full_disk: Arc<FullDiskSimulation>,
     /// Age of the history.
     pub(crate) history: Mutex<HistoryClock>,
@@ -292,6 +294,7 @@ impl Node {
             gate,
             samples,
             space: watch::Sender::default(),
+            fullest_disk: watch::Sender::default(),
             full_disk: Arc::default(),
             history: Mutex::default(),
             retention: Mutex::default(),
@@ -313,6 +316,7 @@ impl Node {
         node.spawn(IntegrityMonitor::new(node.clone()).run(node.stop.clone()));
         if is_finite {
             node.spawn(integrity_monitor::watch_space(node.clone(), node.stop.clone()));
+            node.spawn(reclaim_space(node.clone(), node.stop.clone()));
         }
         node.spawn(leave_when_quarantined(node.clone(), node.stop.clone()));
         node.spawn(membership::finish_changes(node.clone(), node.stop.clone()));

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::engine::StateUsage;
 use crate::kv::Revision;
 use crate::limits;
 use crate::space::DiskSpace;
@@ -22,15 +23,15 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Drops the minimum number of revisions if the history is larger than the free space: few large ones could fill the disk.
-    /// A disk that is low already keeps them, because RocksDB needs room to remove data.
-    pub(crate) fn fitted(self, history_bytes: u64, space: DiskSpace) -> Self {
-        // The free space is 0 until it is measured.
-        let is_crowded = (1..history_bytes).contains(&space.free_bytes) && !space.low;
-        Self {
-            min_revisions: if is_crowded { 0 } else { self.min_revisions },
-            ..self
+    /// Shortens a history that would fill the disk. The minimum number of revisions gives way first, then the minimum age.
+    pub(crate) fn fitted(mut self, history_bytes: u64, space: DiskSpace) -> Self {
+        if is_crowded(history_bytes, limits::HISTORY_LARGE_FACTOR, space) {
+            self.min_revisions = 0;
         }
+        if is_crowded(history_bytes, limits::HISTORY_TOO_LARGE_FACTOR, space) {
+            self.min_age = self.min_age.min(limits::HISTORY_SHORTENED_AGE);
+        }
+        self
     }
 
     /// Interval between compactions: short enough for the minimum age to be exact.
@@ -46,6 +47,30 @@ impl Default for Retention {
             min_revisions: limits::HISTORY_MIN_REVISIONS,
         }
     }
+}
+
+/// Returns true if the free space is less than `factor` times the history. Returns false for a disk that is low already,
+/// because RocksDB needs room to remove data.
+fn is_crowded(history_bytes: u64, factor: u64, space: DiskSpace) -> bool {
+    // The free space is 0 until it is measured.
+    (1..history_bytes.saturating_mul(factor)).contains(&space.free_bytes) && !space.low
+}
+
+/// Returns true if the files must be merged to free the space of removed versions. RocksDB counts deletions, not their
+/// size, so it can keep few large versions for long.
+pub(crate) fn is_merge_due(used: &StateUsage, space: DiskSpace) -> bool {
+    // A merge then writes no more than was removed since the last one.
+    let is_worthwhile = used.removed_bytes > used.database_bytes / 2;
+    let has_room = used.database_bytes < space.free_bytes;
+    is_worthwhile && has_room && is_crowded(used.history_bytes(), limits::HISTORY_LARGE_FACTOR, space)
+}
+
+/// Returns the measured disk with the least room; a low one comes first. All servers keep the same history.
+pub(crate) fn fullest_disk(disks: impl Iterator<Item = DiskSpace>) -> DiskSpace {
+    let measured = disks.filter(|disk| disk.low || disk.free_bytes > 0);
+    measured
+        .min_by_key(|disk| (!disk.low, disk.free_bytes))
+        .unwrap_or_default()
 }
 
 /// Samples of time and revision, as far back as the history.
@@ -146,15 +171,49 @@ mod tests {
 
     #[test]
     fn a_large_history_goes_before_it_fills_the_disk() {
-        for (free_bytes, low, expected) in [
-            (1_000, false, None),
-            (999, false, Some(900)),
-            (999, true, None),
-            (0, false, None),
+        for (free_bytes, low, young, old) in [
+            (4_000, false, None, None),
+            (3_999, false, None, Some(900)),
+            (2_000, false, None, Some(900)),
+            (1_999, false, Some(900), Some(900)),
+            (1_999, true, None, None),
+            (0, false, None, None),
         ] {
             let retention = Retention::default().fitted(1_000, DiskSpace { free_bytes, low });
-            check(retention, &[(0, 900), (4, 900), (5, 900)], &[None, None, expected]);
+            check(retention, &[(0, 900), (1, 900), (5, 900)], &[None, young, old]);
         }
+        let fitted = |retention: Retention| retention.fitted(1_000, disk(1, false)).min_age;
+        assert_eq!(fitted(Retention::default()), limits::HISTORY_SHORTENED_AGE);
+        assert_eq!(fitted(keep(0, 0)), Duration::ZERO);
+    }
+
+    fn disk(free_bytes: u64, low: bool) -> DiskSpace {
+        DiskSpace { free_bytes, low }
+    }
+
+    #[test]
+    fn files_are_merged_if_the_space_is_needed_and_the_merge_fits() {
+        for (removed_bytes, space, expected) in [
+            (501, disk(2_000, false), true),
+            (500, disk(2_000, false), false),
+            (900, disk(4_000, false), false),
+            (900, disk(1_000, false), false),
+            (900, disk(2_000, true), false),
+        ] {
+            let used = StateUsage {
+                database_bytes: 1_000,
+                removed_bytes,
+                ..StateUsage::default()
+            };
+            assert_eq!(is_merge_due(&used, space), expected, "{removed_bytes} {space:?}");
+        }
+    }
+
+    #[test]
+    fn the_fullest_measured_disk_counts() {
+        let disks = [disk(0, false), disk(9, false), disk(5, false), disk(7, true)];
+        let fullest = |count| fullest_disk(disks.into_iter().take(count));
+        assert_eq!([1, 3, 4].map(fullest), [disks[0], disks[2], disks[3]]);
     }
 
     #[test]
