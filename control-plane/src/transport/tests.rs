@@ -449,6 +449,9 @@ impl NodeAccess for FakeNode {
             Some(Action::Exec(exec)) => format!("{} in {}\n", exec.command.join(" "), exec.container),
             Some(Action::Attach(attach)) => format!("{} attached\n", attach.container),
             Some(Action::Port(PortAction { port: 1 })) => return Err(ApiError::bad_request("connection refused")),
+            Some(Action::Port(PortAction { port })) if port >= REAL_PORTS => {
+                return Ok(connect_here(&request.node, port).await);
+            }
             Some(Action::Port(port)) => format!("port {}\n", port.port),
             Some(Action::Image(action)) => format!("images of {}\n", action.node),
             Some(Action::Proxy(ProxyAction { port: 1, .. })) => {

@@ -31,7 +31,7 @@ pub(super) struct ChannelProtocol {
     /// The error channel carries a `Status` in JSON, instead of an error message.
     pub(super) has_status: bool,
     /// The client can end a channel.
-    pub(super) can_close: bool,
+    can_close: bool,
 }
 
 /// Content of a client's message.

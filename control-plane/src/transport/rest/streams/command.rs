@@ -124,7 +124,7 @@ pub(super) async fn over_websocket(
     let (mut sink, mut messages) = websocket(connection, limits::WEBSOCKET_INPUT_MAX_BYTES, budget).await;
     let NodeStream { sender, frames } = node;
     let mut frames = frames.fuse();
-    let mut has_input = false;
+    let (mut has_input, mut is_input_open) = (false, true);
     let output = async {
         // Some clients wait for a first message.
         sink.send(protocol.encode(channels::STDOUT, b"")).await?;
@@ -140,14 +140,19 @@ pub(super) async fn over_websocket(
         while let Some(message) = messages.receive().await.filter(|message| !message.is_close()) {
             for frame in protocol.decode(message).map(to_node).unwrap_or_default() {
                 has_input |= matches!(frame.frame, Some(Frame::Data(_)));
+                is_input_open &= !matches!(frame.frame, Some(Frame::End(_)));
                 let _ = sender.send(frame).await;
             }
         }
     };
     until_closed(output, input).await;
-    // Before version 5, closing is the only way to end the input. Clients copy files so, and expect all of it to arrive.
-    if has_input && !protocol.can_close {
-        let end = sender.send(framed(Frame::End(StreamChannel::Stdin.into())));
+    // Closing ends the input, and before version 5 nothing else does. Clients copy files so, and expect all of it to arrive.
+    if has_input {
+        let end = async {
+            if is_input_open {
+                let _ = sender.send(framed(Frame::End(StreamChannel::Stdin.into()))).await;
+            }
+        };
         let _ = timeout(limits::LAST_INPUT_PATIENCE, join(end, frames.count())).await;
     }
     // Reading sends the answer to the client's close.
@@ -155,16 +160,14 @@ pub(super) async fn over_websocket(
 }
 
 /// Runs both directions. After the output, reads the rest of the input for a moment. Input that ends first means that the
-/// client has gone.
+/// client has gone. So does a failed output, but the client's last input can still wait in the connection.
 pub(super) async fn until_closed<E>(output: impl Future<Output = Result<(), E>>, input: impl Future<Output = ()>) {
     tokio::pin!(input);
-    tokio::select! {
-        output = output => if output.is_err() {
-            return;
-        },
+    let patience = tokio::select! {
+        output = output => output.map_or(limits::LAST_INPUT_PATIENCE, |()| limits::STREAM_CLOSE_PATIENCE),
         () = &mut input => return,
-    }
-    let _ = timeout(limits::STREAM_CLOSE_PATIENCE, input).await;
+    };
+    let _ = timeout(patience, input).await;
 }
 
 /// Streams of a SPDY client, by what they are for.
@@ -300,12 +303,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_old_client_ends_its_input_by_closing() {
+    async fn input_before_a_close_reaches_the_command() {
+        send_and_close("v4.channel.k8s.io", false).await;
+        send_and_close("v5.channel.k8s.io", false).await;
+        send_and_close("v5.channel.k8s.io", true).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn input_is_read_for_a_limited_time_after_the_output_has_failed() {
+        let started = tokio::time::Instant::now();
+        until_closed(std::future::ready(Err::<(), ()>(())), std::future::pending()).await;
+        assert_eq!(started.elapsed().as_secs(), limits::LAST_INPUT_PATIENCE.as_secs());
+    }
+
+    async fn send_and_close(protocol: &str, ends_input: bool) {
         let (near, far) = tokio::io::duplex(limits::STREAM_PIECE_MAX_BYTES);
         let (sender, mut input) = mpsc::channel(1);
         let (output, frames) = mpsc::channel::<Frame>(1);
         let frames = ReceiverStream::new(frames).boxed();
-        let protocol = ChannelProtocol::of(Some("v4.channel.k8s.io"));
+        let protocol = ChannelProtocol::of(Some(protocol));
         let server = over_websocket(far, protocol, NodeStream { sender, frames }, Budget::new(1));
         let others = async move {
             let mut client = WebSocketStream::from_raw_socket(near, Role::Client, None).await;
@@ -313,6 +329,10 @@ mod tests {
                 .send(protocol.encode(channels::STDIN, b"hi"))
                 .await
                 .expect("sent");
+            if ends_input {
+                let end = Message::Binary(Bytes::from_static(b"\xff\x00"));
+                client.send(end).await.expect("sent");
+            }
             client.send(goodbye()).await.expect("sent");
             assert_eq!(
                 input.recv().await,
@@ -325,6 +345,7 @@ mod tests {
             assert!(!output.is_closed(), "the command still runs");
             drop(output);
             while !client.next().await.expect("open").expect("a message").is_close() {}
+            assert_eq!(input.recv().await, None, "the input ends only once");
         };
         join(server, others).await;
     }

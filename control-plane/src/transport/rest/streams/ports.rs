@@ -6,11 +6,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
-use futures::{SinkExt, StreamExt};
+use futures::{
+    SinkExt, StreamExt,
+    future::{join, join_all},
+};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::mpsc,
     task::JoinSet,
+    time::timeout,
 };
 use tokio_tungstenite::tungstenite::Message;
 use trireme_proto::v1::{StreamChannel, StreamData, stream_frame::Frame};
@@ -45,6 +49,31 @@ enum Output {
     ErrorEnd,
     /// No more data follows.
     DataEnd,
+}
+
+/// Forwarded connections of one client.
+#[derive(Default)]
+struct Connections {
+    /// Inputs by the client's number for their data: a SPDY stream or a channel. Dropping one ends its connection at once.
+    inputs: BTreeMap<u32, mpsc::Sender<Input>>,
+    tasks: JoinSet<()>,
+}
+
+impl Connections {
+    /// Adds a connection. Returns its input.
+    fn add(&mut self, number: u32) -> mpsc::Receiver<Input> {
+        let (sender, input) = mpsc::channel(limits::STREAM_FRAMES_IN_FLIGHT);
+        self.inputs.insert(number, sender);
+        input
+    }
+
+    /// Ends the inputs after the client has gone. The pod has [`limits::LAST_INPUT_PATIENCE`] to read the rest and to close.
+    async fn finish(self) {
+        let Self { inputs, mut tasks } = self;
+        let ends: Vec<_> = inputs.values().map(|input| input.send(Input::End)).collect();
+        let closed = async { while tasks.join_next().await.is_some() {} };
+        let _ = timeout(limits::LAST_INPUT_PATIENCE, join(join_all(ends), closed)).await;
+    }
 }
 
 /// Parses the ports of a WebSocket request.
@@ -105,12 +134,10 @@ struct Client<M, E> {
 }
 
 impl<M, E: Fn(Output) -> Option<M>> Client<M, E> {
-    /// Sends something to the client. Returns false if it has gone.
-    async fn tell(&self, output: Output) -> bool {
-        match (self.encode)(output) {
-            Some(message) => self.output.send(message).await.is_ok(),
-            None => true,
-        }
+    /// Sends something to the client. Discards it if the client has gone, whose last input may still be on its way.
+    async fn tell(&self, output: Output) {
+        let Some(message) = (self.encode)(output) else { return };
+        let _ = self.output.send(message).await;
     }
 }
 
@@ -122,10 +149,15 @@ async fn carry<M, E: Fn(Output) -> Option<M>>(
 ) -> String {
     let NodeStream { sender, mut frames } = node;
     let up = async {
+        let mut has_ended = false;
         while let Some(input) = input.recv().await {
             let frames: Vec<_> = match input {
                 Input::Data(data) => pieces(StreamChannel::Stdin, data).collect(),
-                Input::End => vec![framed(Frame::End(StreamChannel::Stdin.into()))],
+                Input::End if has_ended => Vec::new(),
+                Input::End => {
+                    has_ended = true;
+                    vec![framed(Frame::End(StreamChannel::Stdin.into()))]
+                }
             };
             for frame in frames {
                 let _ = sender.send(frame).await;
@@ -136,12 +168,7 @@ async fn carry<M, E: Fn(Output) -> Option<M>>(
         while let Some(frame) = frames.next().await {
             match frame {
                 Frame::Outcome(outcome) => return outcome.error,
-                Frame::Data(StreamData { data, .. }) => {
-                    let is_connected = client.tell(Output::Data(data)).await;
-                    if !is_connected {
-                        break;
-                    }
-                }
+                Frame::Data(StreamData { data, .. }) => client.tell(Output::Data(data)).await,
                 _ => {}
             }
         }
@@ -216,37 +243,39 @@ impl Pair {
 pub(super) async fn over_spdy(connection: impl AsyncRead + AsyncWrite + Unpin + Send, ports: Arc<PodPorts>) {
     let (read, write) = tokio::io::split(connection);
     let (frames, queue) = mpsc::channel(limits::STREAM_FRAMES_IN_FLIGHT);
-    tokio::select! {
-        _ = write_frames(write, queue) => {}
-        () = serve_streams(FrameReader::new(read, &[]), frames, ports) => {}
-    }
+    let mut connections = Connections::default();
+    let input = serve_streams(FrameReader::new(read, &[]), frames, ports, &mut connections);
+    until_closed(write_frames(write, queue), input).await;
+    connections.finish().await;
 }
 
 async fn serve_streams<R: AsyncRead + Unpin>(
     mut reader: FrameReader<R>,
     frames: mpsc::Sender<SpdyFrame>,
     ports: Arc<PodPorts>,
+    connections: &mut Connections,
 ) {
-    let (mut pairs, mut connections) = (Pairs::default(), JoinSet::new());
-    let mut inputs: BTreeMap<u32, mpsc::Sender<Input>> = BTreeMap::new();
+    let mut pairs = Pairs::default();
     loop {
         let frame = tokio::select! {
             frame = reader.next_frame() => frame,
-            Some(_) = connections.join_next() => {
-                inputs.retain(|_, input| !input.is_closed());
+            Some(_) = connections.tasks.join_next() => {
+                connections.inputs.retain(|_, input| !input.is_closed());
                 continue;
             }
         };
         let Ok(Some(frame)) = frame else { return };
         let reply = match frame {
             SpdyFrame::Open { stream, .. } => match pairs.add(&frame, stream) {
-                Ok(_) if connections.len() >= limits::FORWARDED_CONNECTIONS_MAX => Some(SpdyFrame::Reset { stream }),
+                Ok(_) if connections.tasks.len() >= limits::FORWARDED_CONNECTIONS_MAX => {
+                    Some(SpdyFrame::Reset { stream })
+                }
                 Ok(pair) => {
                     if let Some((pair, data)) = pair.and_then(|pair| Some((pair, pair.data?))) {
-                        let (sender, input) = mpsc::channel(limits::STREAM_FRAMES_IN_FLIGHT);
-                        inputs.insert(data, sender);
+                        let input = connections.add(data);
                         let encode = move |output| pair.encode(output);
-                        connections.spawn(forward(ports.clone(), pair.port, input, frames.clone(), encode));
+                        let task = forward(ports.clone(), pair.port, input, frames.clone(), encode);
+                        connections.tasks.spawn(task);
                     }
                     Some(SpdyFrame::Reply { stream })
                 }
@@ -256,7 +285,7 @@ async fn serve_streams<R: AsyncRead + Unpin>(
                 }
             },
             SpdyFrame::Data { stream, data, is_last } => {
-                if let Some(input) = inputs.get(&stream) {
+                if let Some(input) = connections.inputs.get(&stream) {
                     let _ = input.send(Input::Data(data)).await;
                     if is_last {
                         let _ = input.send(Input::End).await;
@@ -265,16 +294,14 @@ async fn serve_streams<R: AsyncRead + Unpin>(
                 None
             }
             SpdyFrame::Reset { stream } => {
-                inputs.remove(&stream);
+                connections.inputs.remove(&stream);
                 None
             }
             SpdyFrame::Ping { id } => Some(SpdyFrame::Ping { id }),
             SpdyFrame::Reply { .. } | SpdyFrame::GoAway => None,
         };
-        if let Some(reply) = reply
-            && frames.send(reply).await.is_err()
-        {
-            return;
+        if let Some(reply) = reply {
+            let _ = frames.send(reply).await;
         }
     }
 }
@@ -288,7 +315,7 @@ pub(super) async fn over_tunnel(
     let (mut sink, mut messages) = websocket(connection, limits::WEBSOCKET_MESSAGE_MAX_BYTES, budget).await;
     let (near, far) = tokio::io::duplex(TUNNEL_BYTES);
     let (mut from_session, mut to_session) = tokio::io::split(far);
-    let output = async {
+    let output = async move {
         let mut bytes = BytesMut::new();
         loop {
             bytes.reserve(TUNNEL_BYTES);
@@ -298,7 +325,7 @@ pub(super) async fn over_tunnel(
             sink.send(Message::Binary(bytes.split().freeze())).await?;
         }
     };
-    let input = async {
+    let input = async move {
         while let Some(message) = messages.receive().await {
             if let Message::Binary(data) = message
                 && to_session.write_all(&data).await.is_err()
@@ -307,11 +334,13 @@ pub(super) async fn over_tunnel(
             }
         }
     };
+    let mut session = Box::pin(over_spdy(near, ports));
     tokio::select! {
-        _ = output => {}
-        () = input => {}
-        () = over_spdy(near, ports) => {}
+        () = until_closed(output, input) => {}
+        () = &mut session => return,
     }
+    // Both halves of the buffer are dropped, so the session reads the rest and then the end.
+    let _ = timeout(limits::LAST_INPUT_PATIENCE, session).await;
 }
 
 /// Serves a WebSocket client with two channels for each port: one for data and one for errors. Both begin with the port.
@@ -324,35 +353,35 @@ pub(super) async fn over_websocket(
 ) {
     let (mut sink, mut messages) = websocket(connection, limits::WEBSOCKET_MESSAGE_MAX_BYTES, budget).await;
     let (outputs, mut queue) = mpsc::channel(limits::STREAM_FRAMES_IN_FLIGHT);
-    let (mut connections, mut inputs) = (JoinSet::new(), Vec::new());
-    for (port, data) in wanted.into_iter().zip((0..).step_by(2)) {
+    let mut connections = Connections::default();
+    for (port, data) in wanted.into_iter().zip((0_u8..).step_by(2)) {
         for channel in [data, data + 1] {
             if sink.send(protocol.encode(channel, &port.to_le_bytes())).await.is_err() {
                 return;
             }
         }
-        let (sender, input) = mpsc::channel(limits::STREAM_FRAMES_IN_FLIGHT);
-        inputs.push(sender);
+        let input = connections.add(u32::from(data));
         let encode = move |output| match output {
             Output::Data(bytes) => Some(protocol.encode(data, &bytes)),
             Output::Error(text) => Some(protocol.encode(data + 1, text.as_bytes())),
             // A channel cannot end alone.
             Output::ErrorEnd | Output::DataEnd => None,
         };
-        connections.spawn(forward(ports.clone(), port, input, outputs.clone(), encode));
+        let task = forward(ports.clone(), port, input, outputs.clone(), encode);
+        connections.tasks.spawn(task);
     }
     drop(outputs);
-    let output = async {
+    let output = async move {
         while let Some(message) = queue.recv().await {
             sink.send(message).await?;
         }
         sink.send(goodbye()).await
     };
-    let input = async {
+    let inputs = &connections.inputs;
+    let input = async move {
         while let Some(message) = messages.receive().await {
             if let Some(ClientMessage::Data(channel, data)) = protocol.decode(message)
-                && channel % 2 == 0
-                && let Some(input) = inputs.get(usize::from(channel / 2))
+                && let Some(input) = inputs.get(&u32::from(channel))
             {
                 // Copies, because a waiting part would hold the whole message.
                 for piece in data.chunks(limits::STREAM_PIECE_MAX_BYTES) {
@@ -362,6 +391,7 @@ pub(super) async fn over_websocket(
         }
     };
     until_closed(output, input).await;
+    connections.finish().await;
 }
 
 #[cfg(test)]
@@ -382,6 +412,17 @@ mod tests {
             let error = read(values).expect_err(words);
             assert!(error.message().contains(words), "{error}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pod_that_does_not_close_is_given_up() {
+        let mut connections = Connections::default();
+        let mut input = connections.add(1);
+        connections.tasks.spawn(std::future::pending());
+        let started = tokio::time::Instant::now();
+        connections.finish().await;
+        assert_eq!(started.elapsed().as_secs(), limits::LAST_INPUT_PATIENCE.as_secs());
+        assert!(matches!(input.recv().await, Some(Input::End)));
     }
 
     fn open(stream: u32, headers: &[(&str, &str)]) -> (SpdyFrame, u32) {

@@ -265,6 +265,45 @@ async fn libraries_have_two_channels_for_each_port() {
 }
 
 #[tokio::test]
+async fn input_before_a_close_reaches_the_port() {
+    let server = server_with_pod().await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let port = listener.local_addr().expect("an address").port().to_string();
+    let (mut encoder, mut tunneled) = (trireme_spdy::Encoder::default(), Vec::new());
+    for (stream, name) in [(1, "error"), (3, "data")] {
+        let headers = [("streamtype", name), ("port", port.as_str())];
+        let open = SpdyFrame::Open {
+            stream,
+            headers: headers.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+            is_last: false,
+        };
+        encoder.encode(&open, &mut tunneled);
+    }
+    let data = SpdyFrame::Data {
+        stream: 3,
+        data: "hi".into(),
+        is_last: false,
+    };
+    encoder.encode(&data, &mut tunneled);
+    let target = format!("portforward?ports={port}");
+    for (protocol, message) in [
+        ("v4.channel.k8s.io", b"\x00hi".to_vec()),
+        ("SPDY/3.1+portforward.k8s.io", tunneled),
+    ] {
+        let mut socket = websocket(&server, &target, protocol).await.expect("accepted");
+        socket.feed(Message::binary(message)).await.expect("queued");
+        socket.send(Message::Close(None)).await.expect("sent");
+        let mut text = String::new();
+        let read = async {
+            let (mut connection, _) = listener.accept().await.expect("a connection");
+            connection.read_to_string(&mut text).await.expect("read");
+        };
+        tokio::time::timeout(PATIENCE, read).await.expect("an end");
+        assert_eq!(text, "hi", "{protocol}");
+    }
+}
+
+#[tokio::test]
 async fn requests_that_open_no_stream_say_why() {
     let server = server_with_pod().await;
     let admin = Http::admin(&server);
