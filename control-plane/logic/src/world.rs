@@ -14,6 +14,7 @@ mod device_usage;
 mod excerpt;
 mod health;
 mod index;
+mod late_pods;
 mod marks;
 mod node_changes;
 mod node_index;
@@ -124,6 +125,7 @@ pub struct World {
     device_usage: DeviceUsage,
     zones: Zones,
     node_index: node_index::NodeIndex,
+    late_pods: late_pods::LatePods,
     unreadable: BTreeSet<(TypeKey, ObjectKey)>,
 }
 
@@ -181,13 +183,15 @@ impl World {
             Mutation::Put(object) => (object.info(), Arc::new(object.key()), Some(object)),
             Mutation::Remove { info, key } => (info, Arc::new(key), None),
             Mutation::Unreadable { info, key } => {
+                if TypeKey::of(info) == TypeKey::of(&Node::INFO) {
+                    self.forget_late_pods();
+                }
                 self.unreadable.insert((TypeKey::of(info), key));
                 return None;
             }
         };
-        if !self.unreadable.is_empty() {
-            self.unreadable.remove(&(TypeKey::of(info), (*key).clone()));
-        }
+        let was_unreadable =
+            !self.unreadable.is_empty() && self.unreadable.remove(&(TypeKey::of(info), (*key).clone()));
         let table = self.tables.entry(TypeKey::of(info)).or_insert_with(|| Table::new(info));
         table.show_as(info);
         let (key, old) = table.set(key, new.clone());
@@ -218,6 +222,7 @@ impl World {
         }
         self.storage.update(&change);
         self.device_usage.update(&change);
+        self.update_late_pods(&change, was_unreadable);
         Some(change)
     }
 

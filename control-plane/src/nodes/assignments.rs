@@ -10,7 +10,7 @@ use prost::Message as _;
 use trireme_logic::{
     facts::{
         configuration::{ConfigurationKind, references_of},
-        device_claims, storage,
+        device_claims, owners, storage,
     },
     kind::{Kind, metadata_of},
     object::{Object, ObjectKey},
@@ -114,8 +114,22 @@ impl AssignmentSet {
 
     /// Returns the set for `node`.
     pub(crate) fn of(world: &World, node: &str) -> Self {
+        Self::of_pods(world, node, world.pods_on_node(node))
+    }
+
+    /// Returns the set that follows this one. The agent of a deleted node gets no new pod to start, because another agent may
+    /// register with that pod (I7).
+    pub(crate) fn following(&self, world: &World, node: &str) -> Self {
+        let exists = !world.is_node_missing(node);
+        let pods = world.pods_on_node(node).filter(|pod| {
+            exists || owners::is_terminating(*pod) || self.has(&(AssignedKind::Pod, owners::key_of(*pod)), *pod)
+        });
+        Self::of_pods(world, node, pods)
+    }
+
+    fn of_pods<'a>(world: &'a World, node: &str, pods: impl Iterator<Item = &'a Pod>) -> Self {
         let mut set = Self::empty(world);
-        for pod in world.pods_on_node(node) {
+        for pod in pods {
             let meta = metadata_of(pod);
             let key = ObjectKey::new(&meta.namespace, &meta.name);
             let Some(object) = world.get_object(&Pod::INFO, &key) else {

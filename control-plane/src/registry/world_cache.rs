@@ -247,6 +247,7 @@ impl WorldCache {
             for mutation in gone.into_iter().chain(listed) {
                 changes.extend(world.apply(mutation, revision).map(Arc::new));
             }
+            world.forget_late_pods();
             world.advance(revision);
         }
         self.publish(&changes, revision);

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use trireme_logic::{
     facts::pods,
-    kind::{Kind, metadata_of},
+    kind::metadata_of,
     network::settings::NetworkSettings,
     node_registration::{belongs_to, foreign_range, withhold_taken_ranges},
     object::{Object, ObjectKey},
@@ -322,10 +322,10 @@ impl NodeAgentService {
         let mut node = Node::decode(hello.node.clone())
             .map_err(|error| ApiError::bad_request(format!("the node in `hello` does not decode: {error}")))?;
         let name = permit.require_node()?;
-        if self.world.read(|world| is_missing(world, name)) {
+        if self.world.read(|world| world.is_node_missing(name)) {
             let revision = latest_revision(&*self.kv).await?;
             self.world.wait_for(revision).await?;
-            if hello.only_refresh && self.world.read(|world| is_missing(world, name)) {
+            if hello.only_refresh && self.world.read(|world| world.is_node_missing(name)) {
                 return Err(ApiError::forbidden(format!(
                     "there is no node \"{name}\", and its agent was told not to create it; create it, or start the agent \
                      without --register-node=false"
@@ -333,7 +333,7 @@ impl NodeAgentService {
             }
             let (is_new, ranges) = self
                 .world
-                .read(|world| (is_missing(world, name), NetworkSettings::of(world).pod_cidrs));
+                .read(|world| (world.is_node_missing(name), NetworkSettings::of(world).pod_cidrs));
             if let Some(range) = foreign_range(&node, &ranges).filter(|_| is_new) {
                 let ranges: Vec<String> = ranges.iter().map(ToString::to_string).collect();
                 return Err(ApiError::forbidden(format!(
@@ -344,7 +344,7 @@ impl NodeAgentService {
             let must_wait = self.world.read(|world| {
                 let others = world.list::<Node>("").filter(|other| metadata_of(*other).name != name);
                 withhold_taken_ranges(&mut node, others);
-                is_missing(world, name) && has_pods_to_end(world, name)
+                world.is_node_missing(name) && has_pods_to_end(world, name)
             });
             if must_wait {
                 let why = format!("the pods of the deleted node \"{name}\" have not ended yet; try again");
@@ -410,7 +410,7 @@ impl NodeAgentService {
                 .world
                 .read(|world| match world.get::<Node>(&ObjectKey::new("", node)) {
                     Some(present) => metadata_of(present).uid != uid,
-                    None => is_missing(world, node) && !has_pods_to_end(world, node),
+                    None => world.is_node_missing(node) && !has_pods_to_end(world, node),
                 });
             if is_removed {
                 return;
@@ -527,16 +527,12 @@ fn decode_status(bytes: Bytes) -> Result<PodStatus, prost::DecodeError> {
     })
 }
 
-/// Returns true if the node does not exist. A node that cannot be decoded exists.
-fn is_missing(world: &World, node: &str) -> bool {
-    let key = ObjectKey::new("", node);
-    world.get::<Node>(&key).is_none() && !world.is_unreadable(&Node::INFO, &key)
-}
-
-/// Returns true if containers of the node's pods may still be running.
+/// Returns true if containers of a missing node's pods may still be running. No agent starts a late pod, but a kubelet may.
 fn has_pods_to_end(world: &World, node: &str) -> bool {
-    let mut pods = world.pods_on_node(node);
-    pods.any(|pod| metadata_of(pod).deletion_grace_period_seconds != Some(0))
+    world.pods_on_node(node).any(|pod| {
+        let may_have_started = !world.is_late_pod(pod) || pods::status(pod).phase == "Running";
+        may_have_started && metadata_of(pod).deletion_grace_period_seconds != Some(0)
+    })
 }
 
 impl NodeAgentService {
@@ -610,10 +606,10 @@ impl NodeAgentService {
             let current = self.world.read(|world| {
                 is_owner = match world.get::<Node>(&ObjectKey::new("", node)) {
                     Some(present) => belongs_to(present, installation),
-                    None => is_owner || !is_missing(world, node),
+                    None => is_owner || !world.is_node_missing(node),
                 };
                 if is_owner {
-                    AssignmentSet::of(world, node)
+                    sent.following(world, node)
                 } else {
                     AssignmentSet::empty(world)
                 }

@@ -146,6 +146,9 @@ async fn an_agent_whose_node_is_deleted_ends_its_pods_and_registers_again() {
         Code::Unavailable
     );
 
+    // A ReplicaSet that names the node makes such pods for ever. The first agent does not get it, and no agent waits for it.
+    pods.create(&mk_bound_pod("late", "n1")).await.expect("created");
+
     // The node life cycle's controller does this for a living agent.
     let at_once = DeleteOptions {
         grace_period_seconds: Some(1),
@@ -153,6 +156,7 @@ async fn an_agent_whose_node_is_deleted_ends_its_pods_and_registers_again() {
     };
     pods.delete("web", &at_once).await.expect("marked");
     let told = pods_of(&next(&mut assignments).await.expect("the pod's end"));
+    assert_eq!(told.len(), 1);
     let meta = told[0].metadata.as_ref().expect("present");
     assert_eq!(meta.deletion_grace_period_seconds, Some(1));
     let report = PodStatusReport {
@@ -173,6 +177,8 @@ async fn an_agent_whose_node_is_deleted_ends_its_pods_and_registers_again() {
     while next(&mut session.responses).await.is_some() {}
     let _session = agent.register().await.expect("registered again");
     nodes.get("n1").await.expect("there again");
+    let mut assignments = agent.assignments().await.expect("told");
+    assert_eq!(pods_of(&next(&mut assignments).await.expect("the late pod")).len(), 1);
 }
 
 fn mk_bound_pod(name: &str, node: &str) -> Pod {
