@@ -16,7 +16,10 @@ use crate::{
     admission::{Decoded, Validation, decode_binding, decode_scale},
     auth::{RequestInfo, RequestPermit, Subresource, Verb},
     limits,
-    registry::{self, Changed, DeleteOptions, Deleted, Eviction, ReadFrom, Registry, Stored, large_objects},
+    registry::{
+        self, Changed, DeleteOptions, Deleted, Eviction, ReadFrom, Registry, Stored,
+        large_objects::{self, Effort},
+    },
     status::ApiError,
     trace::record,
 };
@@ -176,6 +179,7 @@ pub(crate) async fn get(registry: &Registry, permit: &RequestPermit, from: ReadF
 pub(crate) async fn encode_outcome<T: Send + 'static>(
     registry: &Registry,
     permit: &RequestPermit,
+    effort: Effort,
     outcome: Outcome,
     work: impl FnOnce(&Outcome) -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
@@ -183,12 +187,12 @@ pub(crate) async fn encode_outcome<T: Send + 'static>(
         Outcome::Object(stored) => stored.size_bytes(),
         Outcome::Scale(..) => 0,
     };
-    let _room = if permit.request().verb() == Verb::Get && !large_objects::stays_on_worker(object_bytes) {
+    let _room = if permit.request().verb() == Verb::Get && !effort.stays_on_worker(object_bytes) {
         registry.room(permit, object_bytes)?
     } else {
         None
     };
-    large_objects::encode(object_bytes, move || work(&outcome)).await
+    large_objects::encode(effort, object_bytes, move || work(&outcome)).await
 }
 
 /// Creates an object, binds a pod, or evicts it.

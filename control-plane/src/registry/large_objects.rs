@@ -9,15 +9,63 @@ use std::{
 
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
-    sync::Semaphore,
+    sync::{Semaphore, SemaphorePermit},
     task::{JoinSet, block_in_place, yield_now},
 };
+use trireme_store::flow_control::Flow;
 
-use crate::{limits, status::ApiError};
+use crate::{auth::Permit, limits, status::ApiError};
 
-/// One permit for each processor. A write holds it only while it computes, not while it waits for a webhook or the store.
-static PROCESSORS: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, NonZero::get)));
+static PROCESSORS: LazyLock<Processors> =
+    LazyLock::new(|| Processors::new(available_parallelism().map_or(1, NonZero::get)));
+
+/// Admission control for work outside the worker threads.
+struct Processors {
+    /// One permit for each processor. A write holds it only while it computes, not while it waits for a webhook or the store.
+    all: Semaphore,
+    /// Places of each flow in the queue of `all`. A response is encoded after its request has returned its seats, so only these
+    /// places keep one flow from filling the queue.
+    places: Vec<Semaphore>,
+}
+
+impl Processors {
+    fn new(count: usize) -> Self {
+        Self {
+            all: Semaphore::new(count),
+            places: (0..limits::CALLER_COUNTERS).map(|_| Semaphore::new(count)).collect(),
+        }
+    }
+
+    /// Waits for a place of `flow`, and then for a processor. The semaphores are never closed.
+    async fn acquire(&self, flow: Flow) -> [Option<SemaphorePermit<'_>>; 2] {
+        let place = self.places[flow.0 as usize % self.places.len()].acquire().await.ok();
+        [self.all.acquire().await.ok(), place]
+    }
+}
+
+/// Cost and cause of an encoding.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Effort {
+    /// Flows take turns at the processors.
+    pub(crate) flow: Flow,
+    /// True for a format that is slow for small objects, too.
+    pub(crate) is_slow: bool,
+}
+
+impl Effort {
+    /// Returns the effort of JSON or protobuf for a request.
+    pub(crate) fn of(permit: &Permit) -> Self {
+        Self {
+            flow: permit.requester(0).flow,
+            is_slow: false,
+        }
+    }
+
+    /// Returns true if an object of this stored size is encoded without another thread.
+    pub(crate) fn stays_on_worker(self, object_bytes: usize) -> bool {
+        stays_on_worker(if self.is_slow { usize::MAX } else { object_bytes })
+    }
+}
 
 tokio::task_local! {
     /// True if the body of the running write is large, or the object that it changes.
@@ -30,7 +78,7 @@ pub(crate) async fn run<F: Future>(body_bytes: usize, mut write: Pin<&mut F>) ->
         loop {
             let is_large = IS_LARGE.with(Cell::get);
             let polled = if is_large {
-                let _permit = PROCESSORS.acquire().await;
+                let _permit = PROCESSORS.all.acquire().await;
                 poll_fn(|context| Poll::Ready(block_in_place(|| write.as_mut().poll(context)))).await
             } else {
                 poll_fn(|context| Poll::Ready(write.as_mut().poll(context))).await
@@ -64,17 +112,18 @@ pub(super) async fn note_changed(object_bytes: usize) {
 /// # Errors
 /// Those of `work`.
 pub(crate) async fn encode<T: Send + 'static>(
+    effort: Effort,
     object_bytes: usize,
     work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    if stays_on_worker(object_bytes) {
+    if effort.stays_on_worker(object_bytes) {
         return work();
     }
     // A response that its client does not read is not polled, and would keep its permit. So a task of its own waits for the
     // permit. It is aborted with the set.
     let mut task = JoinSet::new();
     task.spawn(async move {
-        let _permit = PROCESSORS.acquire().await;
+        let _permits = PROCESSORS.acquire(effort.flow).await;
         block_in_place(work)
     });
     match task.join_next().await {
@@ -84,7 +133,7 @@ pub(crate) async fn encode<T: Send + 'static>(
 }
 
 /// Returns true if work on so many bytes needs no other thread.
-pub(crate) fn stays_on_worker(bytes: usize) -> bool {
+fn stays_on_worker(bytes: usize) -> bool {
     // A simulation has only one thread.
     bytes < limits::LARGE_OBJECT_BYTES || Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread
 }
@@ -119,15 +168,31 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn other_tasks_run_while_a_large_object_is_encoded() {
-        let (finish, finished) = std::sync::mpsc::channel();
-        let (report, reported) = oneshot::channel();
-        let encoding = tokio::spawn(encode(limits::LARGE_OBJECT_BYTES, move || {
-            report.send(()).unwrap();
-            Ok(finished.recv().unwrap())
-        }));
-        reported.await.unwrap();
-        tokio::spawn(async move { finish.send(7_u8).unwrap() });
-        assert_eq!(encoding.await.unwrap().unwrap(), 7_u8);
+        for (is_slow, object_bytes) in [(false, limits::LARGE_OBJECT_BYTES), (true, 1)] {
+            let (finish, finished) = std::sync::mpsc::channel();
+            let (report, reported) = oneshot::channel();
+            let effort = Effort { flow: Flow(1), is_slow };
+            let encoding = tokio::spawn(encode(effort, object_bytes, move || {
+                report.send(()).unwrap();
+                Ok(finished.recv().unwrap())
+            }));
+            reported.await.unwrap();
+            tokio::spawn(async move { finish.send(7_u8).unwrap() });
+            assert_eq!(encoding.await.unwrap().unwrap(), 7_u8);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_flow_does_not_wait_for_the_queue_of_another() {
+        let processors = Processors::new(1);
+        let running = processors.acquire(Flow(1)).await;
+        let mut same = pin!(processors.acquire(Flow(1)));
+        let mut other = pin!(processors.acquire(Flow(2)));
+        assert!(futures::poll!(same.as_mut()).is_pending());
+        assert!(futures::poll!(other.as_mut()).is_pending());
+        drop(running);
+        assert!(futures::poll!(same.as_mut()).is_pending());
+        assert!(futures::poll!(other.as_mut()).is_ready());
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -174,7 +174,14 @@ impl ResourcesService {
         warnings: Vec<String>,
     ) -> Result<Item, ApiError> {
         let encode = move |outcome: &Outcome| answer.outcome(outcome, warnings);
-        verbs::encode_outcome(&self.registry, permit, outcome, encode).await
+        verbs::encode_outcome(
+            &self.registry,
+            permit,
+            large_objects::Effort::of(permit),
+            outcome,
+            encode,
+        )
+        .await
     }
 
     async fn list_items(
@@ -203,13 +210,14 @@ impl ResourcesService {
         };
         let page = self.registry.list(permit, info.ops(), &list).await?;
         let mut items: Vec<Item> = Vec::with_capacity(page.items.len());
+        let effort = large_objects::Effort::of(permit);
         for stored in page.items {
             if !items.is_empty() && items.len().is_multiple_of(limits::ENCODE_CHUNK_ITEMS) {
                 // Let other tasks of this thread run.
                 tokio::task::yield_now().await;
             }
             let (format, object_bytes) = (answer.clone(), stored.size_bytes());
-            let item = large_objects::encode(object_bytes, move || format.item(&stored)).await?;
+            let item = large_objects::encode(effort, object_bytes, move || format.item(&stored)).await?;
             items.push(item);
         }
         let response = ListResponse {

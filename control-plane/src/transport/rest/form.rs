@@ -15,7 +15,13 @@ use super::{
     query::Query,
     table,
 };
-use crate::{environment::Environment, handlers::verbs::Outcome, registry::Stored, status::ApiError};
+use crate::{
+    auth::Permit,
+    environment::Environment,
+    handlers::verbs::Outcome,
+    registry::{Stored, large_objects::Effort},
+    status::ApiError,
+};
 
 const PARTIAL: &str = "PartialObjectMetadata";
 
@@ -133,6 +139,14 @@ impl<'a> Shown<'a> {
 }
 
 impl Form {
+    /// Returns the effort of this format for a request. YAML is slow: each object becomes JSON, then a tree, and then text.
+    pub(super) fn effort(&self, permit: &Permit) -> Effort {
+        Effort {
+            is_slow: self.accepted.format == Format::Yaml,
+            ..Effort::of(permit)
+        }
+    }
+
     /// Encodes a response with one object, as JSON or protobuf. A table contains its column definitions if they are
     /// `wanted`.
     pub(super) fn whole(&self, shown: Shown<'_>, columns_wanted: bool) -> Result<Vec<u8>, ApiError> {

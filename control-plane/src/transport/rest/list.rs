@@ -26,7 +26,10 @@ use super::{
 use crate::{
     auth::RequestPermit,
     limits,
-    registry::{ListAhead, ListEnd, ObjectList, Stored, large_objects},
+    registry::{
+        ListAhead, ListEnd, ObjectList, Stored,
+        large_objects::{self, Effort},
+    },
     status::ApiError,
 };
 
@@ -50,6 +53,7 @@ struct Writing {
     /// Revision of all slices.
     revision: Revision,
     form: Form,
+    effort: Effort,
     info: &'static KindInfo,
     /// Objects that were read but not encoded yet.
     read: VecDeque<Stored>,
@@ -66,13 +70,12 @@ struct Writing {
 /// # Errors
 /// Those of the registry for the first slice.
 pub(super) async fn pieces(mut list: ObjectList, permit: &RequestPermit, form: Form) -> Result<Pieces, ApiError> {
-    let info = permit.request();
     let read: VecDeque<Stored> = list.next().await?.into();
     let (end, rest) = (list.known_end(), list.rest_again(permit));
     let mut writing = Writing {
         revision: list.revision(),
         list: Some(ListAhead::new(list)),
-        ..Writing::new(read, info.kind(), form)
+        ..Writing::new(read, permit, form)
     };
     writing.begin(end.as_ref(), Some(rest)).await?;
     Ok(writing.into_pieces())
@@ -83,18 +86,19 @@ pub(super) async fn pieces(mut list: ObjectList, permit: &RequestPermit, form: F
 /// # Errors
 /// `InternalError` if an object cannot be encoded.
 pub(super) async fn pieces_of(objects: Vec<Stored>, permit: &RequestPermit, form: Form) -> Result<Pieces, ApiError> {
-    let mut writing = Writing::new(objects.into(), permit.request().kind(), form);
+    let mut writing = Writing::new(objects.into(), permit, form);
     writing.begin(Some(&COMPLETE), None).await?;
     Ok(writing.into_pieces())
 }
 
 impl Writing {
-    fn new(read: VecDeque<Stored>, info: &'static KindInfo, form: Form) -> Self {
+    fn new(read: VecDeque<Stored>, permit: &RequestPermit, form: Form) -> Self {
         Self {
             list: None,
             revision: 0,
+            effort: form.effort(permit),
             form,
-            info,
+            info: permit.request().kind(),
             read,
             begun: Vec::new(),
             is_first: true,
@@ -149,7 +153,7 @@ impl Writing {
                 let (form, is_first) = (self.form.clone(), std::mem::take(&mut self.is_first));
                 let object_bytes = stored.size_bytes();
                 let encode = move || Self::write(&form, &stored, is_first, &mut piece).map(|()| piece);
-                piece = large_objects::encode(object_bytes, encode).await?;
+                piece = large_objects::encode(self.effort, object_bytes, encode).await?;
             } else if self.end().is_none() && !piece.is_empty() {
                 // Send what is ready before waiting for more.
                 break;

@@ -285,12 +285,13 @@ impl RestService {
         code: StatusCode,
         outcome: Outcome,
     ) -> Result<Response, ApiError> {
+        let effort = form.effort(&asked.permit);
         let (form, options) = (form.clone(), asked.response_options);
         let encode = move |outcome: &Outcome| {
             let body = form.whole(Shown::from(outcome), true)?;
             options.whole(code, form.accepted.format, body)
         };
-        let mut response = verbs::encode_outcome(&self.registry, &asked.permit, outcome, encode).await?;
+        let mut response = verbs::encode_outcome(&self.registry, &asked.permit, effort, outcome, encode).await?;
         // Indentation can make an object many times larger.
         let bytes = hyper::body::Body::size_hint(response.body()).lower() as usize;
         let room = self.registry.room(&asked.permit, bytes)?;

@@ -25,7 +25,7 @@ use crate::{
     limits,
     registry::{
         ApiKind, EncodingKey, ObjectWatch, Registry, Selection, Stored, WatchChange, WatchObject, WatchRequest,
-        large_objects,
+        large_objects::{self, Effort},
     },
     status::{ApiError, Reason},
     transport::frames::Frames,
@@ -40,6 +40,7 @@ struct Watching {
     /// Counts the watch as starting.
     starting: Weak<Slot>,
     form: Form,
+    effort: Effort,
     ops: &'static dyn KindOps,
     /// True if the end of the initial objects was sent.
     is_end_told: bool,
@@ -80,6 +81,7 @@ pub(super) async fn pieces(
         watch,
         starting: ticket.starting(),
         form,
+        effort: Effort::of(permit),
         ops: permit.request().ops(),
         is_end_told: matches!(options.start, WatchStart::Present { is_told: true, .. }),
         is_first: true,
@@ -186,7 +188,10 @@ impl Watching {
         let columns_wanted = std::mem::take(&mut self.is_first);
         let _starting = self.starting.upgrade();
         let (form, object_bytes) = (self.form.clone(), told.size_bytes());
-        large_objects::encode(object_bytes, move || told_frame(&form, event, &told, columns_wanted)).await
+        large_objects::encode(self.effort, object_bytes, move || {
+            told_frame(&form, event, &told, columns_wanted)
+        })
+        .await
     }
 }
 

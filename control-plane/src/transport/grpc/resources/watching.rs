@@ -12,7 +12,10 @@ use trireme_proto::v1::{WatchEvent, WatchRequest, watch_event::Type};
 use super::{item::ItemFormat, watch_wire::frame};
 use crate::{
     auth::{RequestPermit, Slot},
-    registry::{self, ObjectWatch, Registry, Selection, WatchChange, large_objects},
+    registry::{
+        self, ObjectWatch, Registry, Selection, WatchChange,
+        large_objects::{self, Effort},
+    },
     status::ApiError,
     transport::frames::Frames,
 };
@@ -23,6 +26,7 @@ struct Watching {
     /// Counts the watch as starting.
     starting: Weak<Slot>,
     answer: ItemFormat,
+    effort: Effort,
     info: &'static KindInfo,
     first: bool,
 }
@@ -53,6 +57,7 @@ pub(super) async fn watch(
         watch,
         starting: ticket.starting(),
         answer,
+        effort: Effort::of(permit),
         info: info.kind(),
         first: true,
     });
@@ -105,6 +110,9 @@ impl Watching {
         };
         let _starting = self.starting.upgrade();
         let (answer, object_bytes) = (self.answer.clone(), told.size_bytes());
-        large_objects::encode(object_bytes, move || answer.event(happened, &told, columns)).await
+        large_objects::encode(self.effort, object_bytes, move || {
+            answer.event(happened, &told, columns)
+        })
+        .await
     }
 }
