@@ -9,6 +9,21 @@ pub const OBJECT_MAX_BYTES: usize = 1_536 << 10;
 /// Part of [`OBJECT_MAX_BYTES`] that only a deleted object may use. A deletion adds a time, a finalizer and a condition.
 pub const DELETION_RESERVE_BYTES: usize = 4 << 10;
 
+/// Interval at which a server measures its memory.
+pub const MEMORY_CHECK_PERIOD: Duration = Duration::from_millis(250);
+
+/// Share of its memory limit, in percent, above which a server refuses growth after [`MEMORY_HIGH_CHECKS`].
+pub const MEMORY_HIGH_PERCENT: u64 = 70;
+
+/// Number of consecutive measurements above [`MEMORY_HIGH_PERCENT`] that are no longer a short peak.
+pub const MEMORY_HIGH_CHECKS: u32 = 20;
+
+/// Share of its memory limit, in percent, above which a server refuses growth at once.
+pub const MEMORY_CRITICAL_PERCENT: u64 = 80;
+
+/// Stored size up to which a Lease may grow while a server refuses growth, in bytes. Its holder and times vary in length.
+pub const LEASE_RENEWAL_MAX_BYTES: usize = 4 << 10;
+
 /// Pause before data keys are read or applied again after a failure.
 pub const DATA_KEY_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -642,8 +657,8 @@ pub const SPDY_STREAMS_DEADLINE: Duration = Duration::from_secs(30);
 /// client, and discards them if that client's next ping meets a closed socket.
 pub const STREAM_CLOSE_PATIENCE: Duration = Duration::from_secs(300);
 
-/// Time in which a command can read the rest of its input after its WebSocket was closed. Clients wait about twice as long for the
-/// answer to their close.
+/// Time in which a command or a forwarded port can read the rest of its input after its client has gone. Clients wait about twice as
+/// long for the answer to their close.
 pub const LAST_INPUT_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Largest WebSocket message of a client, in bytes. A message is held as a whole.

@@ -187,6 +187,9 @@ impl Registry {
             if attempts.dry_run {
                 return Ok(step.into_changed(&reading.stored, reading.stored.revision()));
             }
+            if let Step::Put(_, value) = &step {
+                self.require_memory_for_change(permit, &reading.stored, value.len())?;
+            }
             let revision = reading.stored.revision();
             match self.write(permit, step, reading.stored, &charges).await? {
                 Written::Done(changed) => return Ok(changed),

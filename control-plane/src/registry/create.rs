@@ -60,6 +60,9 @@ impl Registry {
         let info = decoded.object().info();
         let namespace = namespace_of(permit, &decoded);
         self.require_own_write(permit, decoded.object()).await?;
+        if !dry_run {
+            self.require_memory_for_create(permit, decoded.object(), &namespace)?;
+        }
         let mut context = self.policies.context(&namespace).await?;
         let what = (decoded.object().ops(), Subresource::None);
         let key = ObjectKey::new(&*namespace, &*decoded.object().metadata().name);

@@ -27,6 +27,7 @@ mod existing_pods;
 mod find;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
+mod growth;
 mod history;
 pub(crate) mod large_objects;
 mod list;
@@ -56,7 +57,10 @@ pub(crate) mod world_cache;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, OnceLock, atomic::Ordering};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicBool, Ordering},
+};
 
 use tokio_util::sync::{CancellationToken, DropGuard};
 use trireme_logic::{
@@ -122,6 +126,8 @@ pub struct Registry {
     /// Network settings of a new cluster.
     initial_network: OnceLock<NetworkSettings>,
     offered_ranges: pod_ranges::OfferedRanges,
+    /// True while this server has too little memory for more objects.
+    is_memory_short: AtomicBool,
     _stop_policies: DropGuard,
 }
 
@@ -146,6 +152,7 @@ impl Registry {
             offered_ranges: pod_ranges::OfferedRanges::default(),
             shared_events: Arc::default(),
             unread_watches: unread_watches::UnreadWatches::default(),
+            is_memory_short: AtomicBool::new(false),
             _stop_policies: stop.drop_guard(),
         })
     }

@@ -260,7 +260,7 @@ fn without_labels<'a>(
     }
 }
 
-fn is_from_template(info: &KindInfo) -> bool {
+pub(super) fn is_from_template(info: &KindInfo) -> bool {
     FROM_TEMPLATES.contains(&(info.group, info.plural))
 }
 

@@ -10,6 +10,7 @@ mod deleting;
 mod encrypted;
 mod evicting;
 mod flow_control;
+mod growth;
 mod history;
 mod lagging;
 mod listing;

@@ -9,6 +9,7 @@ mod etcd;
 mod faults;
 mod force_new_cluster;
 mod membership;
+mod memory;
 mod metrics;
 mod quarantined;
 mod restored_state;
@@ -615,6 +616,8 @@ impl Server {
             controllers,
         };
         tasks.spawn(async move { match follower.run().await {} });
+        let measuring = memory::watch(self.registry.clone());
+        tasks.spawn(async move { match measuring.await {} });
         let (audit, policies) = (self.audit.clone(), config.audit_policy.clone());
         tasks.spawn(async move {
             audit.follow_policy(&policies).await;
