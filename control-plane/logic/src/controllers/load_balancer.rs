@@ -33,7 +33,7 @@ use crate::{
     },
     node_registration::{host_ports, host_udp_ports},
     object::ObjectKey,
-    world::{Change, HostPort, PodRequest, World},
+    world::{Change, HostPort, World},
 };
 
 /// Maximum number of nodes that one event names.
@@ -97,7 +97,13 @@ impl Controller for LoadBalancerController {
             };
         }
         let pool = AddressPool::of(world).filter(|_| is_ours(service) && !has_class(service));
-        let mut events = conflicts(world, service, pool.is_some());
+        // A service with addresses of its own shares only node ports with the nodes.
+        let taken = if pool.is_some() {
+            TakenPorts::new()
+        } else {
+            taken_balanced_ports(world, service)
+        };
+        let mut events = conflicts(world, service, &taken);
         if !is_ours(service) {
             return Outcome {
                 events,
@@ -129,10 +135,10 @@ impl Controller for LoadBalancerController {
                 }
                 None => {
                     let with_endpoints = is_local(service).then(|| nodes_with_endpoints(world, service));
-                    let addresses = node_addresses(world, service, with_endpoints.as_ref());
+                    let addresses = node_addresses(world, service, &taken, with_endpoints.as_ref());
                     // Without an address it would lose its ports to a service that waits, whenever its only pod restarts.
                     if addresses.is_empty() && !granted_ports(service).is_empty() {
-                        node_addresses(world, service, None)
+                        node_addresses(world, service, &taken, None)
                     } else {
                         addresses
                     }
@@ -277,10 +283,11 @@ fn ports_of_node<'a>(node: &Node) -> BTreeSet<Port<'a>> {
 
 /// Returns the numbers of the ports that a pod has on its node.
 fn host_port_numbers(pod: &Pod) -> BTreeSet<u16> {
-    let ports = pods::lasting_containers(pods::spec(pod)).flat_map(|container| &container.ports);
-    let numbers = ports.filter_map(|port| u16::try_from(port.host_port).ok());
-    let is_placed = pods::is_bound(pod) && !pods::is_finished(pod);
-    numbers.filter(|number| is_placed && *number != 0).collect()
+    if !pods::is_bound(pod) || pods::is_finished(pod) {
+        return BTreeSet::new();
+    }
+    let ports = HostPort::all_of(pod).into_iter();
+    ports.filter_map(|held| u16::try_from(held.port).ok()).collect()
 }
 
 /// Returns those of a load balancer's ports that pods of other namespaces have on a node. Services come first in the kernel, so
@@ -301,35 +308,49 @@ fn ports_of_pods<'a>(world: &World, node: &Node, service: &Service, ports: &BTre
     let mut taken = BTreeSet::new();
     for pod in world.pods_on_node(name) {
         if metadata_of(pod).namespace != metadata_of(service).namespace && !pods::is_finished(pod) {
-            taken.extend(PodRequest::of(pod).host_ports.iter().filter_map(wanted));
+            taken.extend(HostPort::all_of(pod).iter().filter_map(wanted));
         }
     }
     taken
 }
 
-/// Events about ports on which programs of the nodes listen. A service with addresses of its own shares only node ports.
-fn conflicts(world: &World, service: &Service, has_own_addresses: bool) -> Vec<EventRecord> {
+/// Ports that a service wants, each with the names of the nodes on which it is taken.
+type TakenPorts<'a> = BTreeMap<Port<'a>, Vec<&'a str>>;
+
+/// Finds the nodes on which one of `ports` is taken. `held` returns the ports that are taken on a node.
+fn taken_ports<'a>(
+    world: &'a World,
+    ports: &BTreeSet<Port<'a>>,
+    held: impl Fn(&Node) -> BTreeSet<Port<'a>>,
+) -> TakenPorts<'a> {
+    let mut taken = TakenPorts::new();
+    if ports.is_empty() {
+        return taken;
+    }
+    for node in world.list::<Node>("") {
+        for port in held(node).intersection(ports) {
+            taken.entry(*port).or_default().push(metadata_of(node).name.as_str());
+        }
+    }
+    taken
+}
+
+/// Finds the nodes on which a program, or a pod of another namespace, has a port of the load balancer.
+fn taken_balanced_ports<'a>(world: &'a World, service: &'a Service) -> TakenPorts<'a> {
+    let ports = balanced_ports(service);
+    taken_ports(world, &ports, |node| {
+        let mut held = ports_of_node(node);
+        held.extend(ports_of_pods(world, node, service, &ports));
+        held
+    })
+}
+
+/// Events about the load balancer's taken ports, and about node ports on which programs of the nodes listen.
+fn conflicts<'a>(world: &'a World, service: &'a Service, balanced: &TakenPorts<'a>) -> Vec<EventRecord> {
     let mut events = Vec::new();
-    let balanced = if has_own_addresses {
-        BTreeSet::new()
-    } else {
-        balanced_ports(service)
-    };
-    for (what, ports) in [("port", balanced), ("node port", node_ports(service))] {
-        if ports.is_empty() {
-            continue;
-        }
-        let mut holders: BTreeMap<Port<'_>, Vec<&str>> = BTreeMap::new();
-        for node in world.list::<Node>("") {
-            let mut taken = ports_of_node(node);
-            if what == "port" {
-                taken.extend(ports_of_pods(world, node, service, &ports));
-            }
-            for port in taken.intersection(&ports) {
-                holders.entry(*port).or_default().push(metadata_of(node).name.as_str());
-            }
-        }
-        for ((port, _), names) in holders.into_iter().take(EVENTS_PER_RECONCILE) {
+    let of_nodes = taken_ports(world, &node_ports(service), ports_of_node);
+    for (what, taken) in [("port", balanced), ("node port", &of_nodes)] {
+        for ((port, _), names) in taken.iter().take(EVENTS_PER_RECONCILE) {
             let more = match names.len().saturating_sub(NODES_NAMED) {
                 0 => String::new(),
                 more => format!(" and {more} more"),
@@ -346,13 +367,16 @@ fn conflicts(world: &World, service: &Service, has_own_addresses: bool) -> Vec<E
 }
 
 /// Addresses of the nodes that take the service's traffic, sorted. `among` limits the nodes by name.
-fn node_addresses(world: &World, service: &Service, among: Option<&BTreeSet<String>>) -> BTreeSet<String> {
-    let ports = balanced_ports(service);
+fn node_addresses(
+    world: &World,
+    service: &Service,
+    taken: &TakenPorts<'_>,
+    among: Option<&BTreeSet<String>>,
+) -> BTreeSet<String> {
+    let left_out: BTreeSet<&str> = taken.values().flatten().copied().collect();
     let takes_part = |node: &&Node| {
         let name = &metadata_of(*node).name;
-        among.is_none_or(|nodes| nodes.contains(name))
-            && ports_of_node(node).is_disjoint(&ports)
-            && ports_of_pods(world, node, service, &ports).is_empty()
+        among.is_none_or(|nodes| nodes.contains(name)) && !left_out.contains(name.as_str())
     };
     let nodes = usable_nodes(world).into_iter();
     let all: Vec<(Vec<String>, Vec<String>)> = nodes.filter(takes_part).map(addresses).collect();
@@ -452,7 +476,8 @@ mod tests {
         let ports: Vec<Value> = (1..=100).map(|port| json!({"port": port})).collect();
         let service = json!({"metadata": {"name": "web"}, "spec": {"type": "LoadBalancer", "ports": ports}});
         let service: Service = decode_value(&service).expect("a service").value;
-        assert_eq!(conflicts(&world, &service, false).len(), EVENTS_PER_RECONCILE);
+        let taken = taken_balanced_ports(&world, &service);
+        assert_eq!(conflicts(&world, &service, &taken).len(), EVENTS_PER_RECONCILE);
     }
 
     #[test]

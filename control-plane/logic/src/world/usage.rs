@@ -176,8 +176,38 @@ impl PodRequest {
             scored_milli_cpu: resources.milli_cpu.min(COUNTED_REQUEST_MAX) + bare_cpu * SCORED_MILLI_CPU,
             scored_memory_bytes: resources.memory_bytes.min(COUNTED_REQUEST_MAX) + bare_memory * SCORED_MEMORY_BYTES,
             resources,
-            host_ports: host_ports(pod),
+            host_ports: HostPort::all_of(pod),
         }
+    }
+}
+
+impl HostPort {
+    /// Returns the ports that a pod needs on its node, sorted.
+    pub(crate) fn all_of(pod: &Pod) -> Vec<Self> {
+        let spec = pods::spec(pod);
+        let mut ports = Vec::new();
+        for port in pods::lasting_containers(spec).flat_map(|container| &container.ports) {
+            let number = if port.host_port == 0 && spec.host_network {
+                port.container_port
+            } else {
+                port.host_port
+            };
+            if number > 0 {
+                let protocol = if port.protocol.is_empty() {
+                    "TCP"
+                } else {
+                    &port.protocol
+                };
+                ports.push(Self {
+                    port: number,
+                    protocol: protocol.to_owned(),
+                    ip: port.host_ip.clone(),
+                });
+            }
+        }
+        ports.sort();
+        ports.dedup();
+        ports
     }
 }
 
@@ -281,31 +311,4 @@ fn requested(requirements: &ResourceRequirements) -> Resources {
     let mut list = requirements.limits.clone();
     list.extend(requirements.requests.clone());
     Resources::from_list(&list)
-}
-
-fn host_ports(pod: &Pod) -> Vec<HostPort> {
-    let spec = pods::spec(pod);
-    let mut ports = Vec::new();
-    for port in pods::lasting_containers(spec).flat_map(|container| &container.ports) {
-        let number = if port.host_port == 0 && spec.host_network {
-            port.container_port
-        } else {
-            port.host_port
-        };
-        if number > 0 {
-            let protocol = if port.protocol.is_empty() {
-                "TCP"
-            } else {
-                &port.protocol
-            };
-            ports.push(HostPort {
-                port: number,
-                protocol: protocol.to_owned(),
-                ip: port.host_ip.clone(),
-            });
-        }
-    }
-    ports.sort();
-    ports.dedup();
-    ports
 }
