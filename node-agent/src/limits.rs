@@ -322,6 +322,14 @@ pub(crate) const DNS_CACHE_ANSWERS_MAX: usize = 1_024;
 pub(crate) const CONTAINERD_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest comment in the packet filter, in bytes: `nft` reads no longer one back from a saved ruleset.
 pub(crate) const FILTER_COMMENT_BYTES_MAX: usize = 127;
+/// Period for reading the number of connections that the kernel tracks.
+pub(crate) const CONNECTIONS_CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// Fill of the kernel's table of tracked connections above which the agent counts them by pod, in percent.
+pub(crate) const CONNECTIONS_CROWDED_PERCENT: u64 = 70;
+/// Share of a crowded table's capacity above which the pods of a namespace open no connections, in percent.
+pub(crate) const CONNECTIONS_PER_NAMESPACE_PERCENT: u64 = 50;
+/// Time after which the kernel ends such a block unless the agent renews it, in seconds.
+pub(crate) const CONNECTION_BLOCK_SECONDS: u32 = 30;
 /// Delay before the packet filter is set up again after a failure.
 pub(crate) const NETWORK_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum number of the kernel's rules for the network policies of one namespace on one node, in each address family.

@@ -4,6 +4,7 @@
 //! with a network namespace of their own; pods of the process runtime share the host's, with a loopback address each.
 
 mod announcer;
+mod connection_guard;
 pub(crate) mod dns;
 pub mod explain;
 mod failures;
@@ -74,6 +75,8 @@ pub(crate) fn start(
     let barrier = if has_pod_network {
         let (filter, barrier) = PodFilter::new(config.instance(), network.clone(), pods.clone(), events.clone());
         tasks.spawn(filter.guard_sources(config.tunnel_port().is_some()).run());
+        let table = connection_guard::table_name(&config.instance());
+        tasks.spawn(connection_guard::run(table, pods.clone(), events.clone()));
         tasks.spawn(dns::run(network.clone(), dns_addresses(config)));
         let node = config.node_name.clone();
         tasks.spawn(announcer::run(node, network.clone(), announced_addresses(config)));
@@ -105,9 +108,14 @@ pub(crate) fn remove(config: &AgentConfig) {
     announcer::remove(&announced_addresses(config));
     let removed = || -> Result<(), kernel::KernelError> {
         let mut kernel = kernel::Kernel::open()?;
-        let own = plan::pod_table::table_name(&config.instance());
+        let instance = config.instance();
         let families = [Family::V4, Family::V6];
-        kernel.remove(families.map(|family| (family, own.as_str())).into_iter())?;
+        for own in [
+            plan::pod_table::table_name(&instance),
+            connection_guard::table_name(&instance),
+        ] {
+            kernel.remove(families.map(|family| (family, own.as_str())).into_iter())?;
+        }
         // Another agent of the machine may go on serving.
         let Ok(shared) = std::fs::read_to_string(service_table(config)) else {
             return Ok(());

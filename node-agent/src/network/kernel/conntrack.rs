@@ -1,4 +1,4 @@
-//! Ends connections that the kernel still sends to a place that they must not reach.
+//! Lists tracked connections, and ends those that the kernel still sends to a place that they must not reach.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -30,6 +30,15 @@ pub(in crate::network) struct Flow {
     pub(in crate::network) destination: SocketAddr,
     /// The address and port that answers.
     pub(in crate::network) endpoint: SocketAddr,
+}
+
+/// Hands each connection that has ports to `take`, and keeps none in memory.
+pub(in crate::network) fn list_flows(mut take: impl FnMut(&Flow)) -> Result<(), KernelError> {
+    let is_stale = |flow: &Flow| {
+        take(flow);
+        false
+    };
+    end_flows(None, is_stale).map(drop)
 }
 
 /// Ends the connections that `is_stale` chooses among those of a protocol, or among all; returns their number.

@@ -177,6 +177,7 @@ impl Batch {
         let flags = is_map
             | match set.kind {
                 SetKind::Exact => 0,
+                SetKind::Expiring { .. } => TIMEOUT,
                 SetKind::Ranges => INTERVAL | CONCATENATED,
                 SetKind::Dynamic { .. } => TIMEOUT | EVALUATED,
             };
@@ -194,6 +195,7 @@ impl Batch {
             message.number(10, id);
             match set.kind {
                 SetKind::Exact => {}
+                SetKind::Expiring { seconds } => message.bytes(11, &timeout_bytes(seconds)),
                 SetKind::Ranges => message.nest(9, |description| {
                     description.nest(2, |fields| {
                         for field in &set.key {
@@ -247,6 +249,11 @@ impl Batch {
             });
         }
     }
+}
+
+fn timeout_bytes(seconds: u32) -> [u8; 8] {
+    const MILLISECONDS: u64 = 1000;
+    (u64::from(seconds) * MILLISECONDS).to_be_bytes()
 }
 
 fn write_element(element: &mut Attributes<'_>, kind: SetKind, key: &[u8], value: &[u8]) {
@@ -569,7 +576,6 @@ impl Expressions<'_, '_> {
     fn change_element(&mut self, key: &[Field], map: &str, seconds: Option<u32>) {
         const UPDATE: u32 = 1;
         const DELETE: u32 = 2;
-        const MILLISECONDS: u64 = 1000;
         self.load(key);
         let value = REGISTER + register_length(key, self.family) / 4;
         self.add("meta", |meta| {
@@ -582,7 +588,7 @@ impl Expressions<'_, '_> {
             set.number(4, REGISTER);
             set.number(5, value);
             if let Some(seconds) = seconds {
-                set.bytes(6, &(u64::from(seconds) * MILLISECONDS).to_be_bytes());
+                set.bytes(6, &timeout_bytes(seconds));
             }
         });
     }

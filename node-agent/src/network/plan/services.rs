@@ -73,30 +73,42 @@ pub(crate) struct LocalNodes {
     pub(crate) zones: BTreeSet<String>,
     /// The nodes' primary addresses, at which node ports answer.
     pub(crate) addresses: BTreeSet<IpAddr>,
-    /// All addresses of the nodes, also the external ones.
+    /// All addresses of the nodes, and the external ones of the agent's own node.
     pub(crate) all_addresses: BTreeSet<IpAddr>,
     /// TCP ports of the machine's own programs, which services leave alone.
     pub(crate) host_ports: BTreeSet<u16>,
     /// Ranges of the nodes' pods.
     pub(crate) pod_cidrs: BTreeSet<AddressRange>,
+    /// The agent's own node or its pods have loopback addresses, so endpoints of the other nodes may have them, too.
+    pub(crate) shares_loopback: bool,
 }
 
 impl LocalNodes {
-    /// Finds the nodes that are this machine: the agent's own one, and those that have only addresses of the machine. A node can
-    /// report any address, so only the agent's own one tells which ports are taken.
+    /// Finds the nodes that are this machine: the agent's own one, and those that report only addresses which it reports.
+    /// Further addresses of the machine tell nothing: it also has those of load balancers and of DNS. A node can report any
+    /// address, so only the agent's own one tells the external addresses and the ports that are taken.
     pub(crate) fn find(nodes: &BTreeMap<String, NetworkNode>, own_name: &str, machine: &BTreeSet<IpAddr>) -> Self {
         let mut found = Self {
             own_name: own_name.to_owned(),
             names: [own_name.to_owned()].into(),
             ..Self::default()
         };
+        let parse = |texts: &[String]| -> Vec<IpAddr> { texts.iter().filter_map(|text| text.parse().ok()).collect() };
+        let own = nodes
+            .get(own_name)
+            .map(|node| parse(&node.addresses))
+            .unwrap_or_default();
         // Every machine has loopback addresses. They tell something only in a local cluster, whose nodes all report one.
-        let mut own = nodes.get(own_name).into_iter().flat_map(|node| &node.addresses);
-        let is_local_cluster = own.any(|text| text.parse::<IpAddr>().is_ok_and(|address| address.is_loopback()));
-        let is_here = |address: &IpAddr| machine.contains(address) && (is_local_cluster || !address.is_loopback());
+        let is_local_cluster = own.iter().any(IpAddr::is_loopback);
+        let is_here = |address: &IpAddr| {
+            machine.contains(address) && (own.contains(address) || (is_local_cluster && address.is_loopback()))
+        };
         for node in nodes.values() {
-            let addresses: Vec<IpAddr> = node.addresses.iter().filter_map(|text| text.parse().ok()).collect();
+            let addresses = parse(&node.addresses);
             if node.name == own_name {
+                let ranges = range::parse_all(&node.pod_cidrs);
+                found.shares_loopback = is_local_cluster || ranges.iter().any(|range| range.first().is_loopback());
+                found.all_addresses.extend(parse(&node.external_addresses));
                 let ports = node.host_ports.iter();
                 found.host_ports = ports.filter_map(|port| u16::try_from(*port).ok()).collect();
             } else if addresses.is_empty() || !addresses.iter().all(is_here) {
@@ -110,10 +122,7 @@ impl LocalNodes {
                 .into_iter()
                 .filter_map(|is_family| addresses.iter().copied().find(is_family));
             found.addresses.extend(primary);
-            let all = node.addresses.iter().chain(&node.external_addresses);
-            found
-                .all_addresses
-                .extend(all.filter_map(|text| text.parse::<IpAddr>().ok()));
+            found.all_addresses.extend(&addresses);
             found.pod_cidrs.extend(range::parse_all(&node.pod_cidrs));
         }
         found
@@ -122,6 +131,9 @@ impl LocalNodes {
     /// True for an endpoint on this machine. One of another node counts only if its address does not lead to another machine.
     fn has(&self, endpoint: &NetworkEndpoint) -> bool {
         let is_here = |address: IpAddr| {
+            if address.is_loopback() && !self.shares_loopback {
+                return false;
+            }
             // Pods of the process runtime have loopback addresses outside 127.0.0.0/16.
             matches!(address, IpAddr::V4(ip) if ip.is_loopback() && ip.octets()[1] != 0)
                 || self.addresses.contains(&address)
@@ -168,9 +180,10 @@ pub(crate) fn fronts(service: &NetworkService, local: &LocalNodes) -> Vec<(Front
     if !service.is_proxied || service.headless || service.cluster_ips.is_empty() {
         return Vec::new();
     }
+    let balanced = local.balanced_addresses(service);
     let ports = service.ports.iter().enumerate();
     ports
-        .flat_map(|(index, port)| fronts_of_port(service, local, index, port))
+        .flat_map(|(index, port)| fronts_of_port(service, local, &balanced, index, port))
         .collect()
 }
 
@@ -244,6 +257,7 @@ fn round_affinity(seconds: u32) -> u32 {
 fn fronts_of_port(
     service: &NetworkService,
     local: &LocalNodes,
+    balanced: &BTreeSet<IpAddr>,
     index: usize,
     port: &NetworkServicePort,
 ) -> Vec<(Front, Target)> {
@@ -252,7 +266,6 @@ fn fronts_of_port(
         return Vec::new();
     };
     let node_port = u16::try_from(port.node_port).unwrap_or(0);
-    let balanced = local.balanced_addresses(service);
     let mut fronts = Vec::new();
     for is_ipv4 in [true, false] {
         let choice = Choice::of(service, local, index, is_ipv4);
@@ -465,5 +478,37 @@ fn only_a_local_cluster_shares_its_loopback_address() {
             expected,
             "{own} {other}"
         );
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn further_addresses_of_the_machine_do_not_make_a_node_local() {
+    use super::cases::{BALANCER, NODE, address, state};
+    const DNS: &str = "10.96.0.10";
+    let machine = BTreeSet::from([NODE, BALANCER, DNS].map(address));
+    for (reported, is_local) in [(BALANCER, false), (DNS, false), (NODE, true)] {
+        let mut nodes = state([]).nodes;
+        let thief = nodes.get_mut("there").unwrap();
+        thief.addresses = vec![reported.into()];
+        thief.external_addresses = vec![BALANCER.into()];
+        let local = LocalNodes::find(&nodes, "here", &machine);
+        assert_eq!(local.names.contains("there"), is_local, "{reported}");
+        assert_eq!(local.all_addresses, BTreeSet::from([address(NODE)]), "{reported}");
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn loopback_pods_of_another_node_count_only_beside_own_ones() {
+    use super::cases::{NODE, address, endpoint, state};
+    for (own_range, expected) in [("10.200.1.0/24", false), ("127.2.0.0/24", true)] {
+        let mut nodes = state([]).nodes;
+        nodes.get_mut("here").unwrap().pod_cidrs = vec![own_range.into()];
+        let other = nodes.get_mut("there").unwrap();
+        other.addresses = vec![NODE.into()];
+        other.pod_cidrs = vec!["127.1.0.0/24".into()];
+        let local = LocalNodes::find(&nodes, "here", &BTreeSet::from([address(NODE)]));
+        assert_eq!(local.has(&endpoint("127.1.0.2")), expected, "{own_range}");
     }
 }

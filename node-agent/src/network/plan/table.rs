@@ -116,6 +116,11 @@ pub(crate) enum SetKind {
     Exact,
     /// An element's key is the first and the last value of each field, one after the other.
     Ranges,
+    /// Keys are equal. The kernel removes each element some time after it was written.
+    Expiring {
+        /// Lifetime of an element.
+        seconds: u32,
+    },
     /// Rules add elements, which expire.
     Dynamic {
         /// The most elements that the set takes.

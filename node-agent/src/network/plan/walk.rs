@@ -277,7 +277,7 @@ impl Flow<'_> {
         let set = set.unwrap_or_else(|| panic!("table {} has no set {name}", table.name));
         let bytes = self.read(key);
         match set.kind {
-            SetKind::Exact => set.get(&bytes).cloned(),
+            SetKind::Exact | SetKind::Expiring { .. } => set.get(&bytes).cloned(),
             SetKind::Dynamic { .. } => self.machine.remembered.get(&(name.to_owned(), bytes)).cloned(),
             SetKind::Ranges => find_range(table.family, set, &bytes),
         }
