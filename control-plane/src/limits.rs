@@ -682,7 +682,7 @@ pub const TENANT_WATCH_SOCKETS_MAX: usize = 512;
 
 /// Largest piece of data in one frame of a stream into a pod, in bytes. Clients may send more at a time.
 pub const STREAM_PIECE_MAX_BYTES: usize = 64 << 10;
-/// Largest frame that a gRPC caller can send into a stream, in bytes. Older servers pass on pieces of 256 KiB.
+/// Largest frame that a gRPC caller or a node can send into a stream or a log, in bytes. Older servers pass on pieces of 256 KiB.
 pub const STREAM_FRAME_MAX_BYTES: usize = 257 << 10;
 
 /// Maximum number of connections that one port-forward request carries at a time.

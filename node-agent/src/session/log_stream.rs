@@ -3,6 +3,7 @@
 //! Each log has a connection of its own: unread lines fill only that connection, and never hold up the node's heartbeats.
 
 use super::connection::Cluster;
+use crate::limits::LOG_FRAME_MAX_BYTES;
 use crate::log_watch::LogWatch;
 use crate::logs::{LogOptions, LogReader};
 use std::collections::BTreeSet;
@@ -91,12 +92,15 @@ async fn read(mut job: LogJob, frames: mpsc::Sender<v1::SendLogsRequest>) {
                 }
             }
             Ok(data) => {
-                let frame = v1::SendLogsRequest {
-                    data: data.into(),
-                    ..Default::default()
-                };
-                if frames.send(frame).await.is_err() {
-                    return;
+                // Servers refuse large frames, and a runtime may write lines of any length.
+                for piece in data.chunks(LOG_FRAME_MAX_BYTES) {
+                    let frame = v1::SendLogsRequest {
+                        data: piece.to_vec().into(),
+                        ..Default::default()
+                    };
+                    if frames.send(frame).await.is_err() {
+                        return;
+                    }
                 }
             }
             Err(error) => {

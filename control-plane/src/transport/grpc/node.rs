@@ -45,6 +45,7 @@ use crate::{
     limits::{
         ASSIGNMENTS_DEBOUNCE, ASSIGNMENTS_MESSAGE_BYTES, BODY_RETRY, NETWORK_MESSAGE_BYTES, NODE_CALLS_MAX,
         NODE_HEARTBEAT_PERIOD, SESSION_COMMANDS_IN_FLIGHT, STATUS_REPORTS_CONCURRENT, STATUS_REPORTS_CONCURRENT_BYTES,
+        STREAM_FRAME_MAX_BYTES,
     },
     nodes::{
         assignments::{AssignmentSet, Difference, Messages},
@@ -700,8 +701,13 @@ async fn forward_log(
             () = user.closed() => None,
         };
         let Some(frame) = frame else { return Ok(()) };
+        if frame.encoded_len() > STREAM_FRAME_MAX_BYTES {
+            let why = format!("a frame of a log can have at most {STREAM_FRAME_MAX_BYTES} bytes");
+            return Err(ApiError::bad_request(why).into());
+        }
         let piece = if frame.error.is_empty() {
-            Ok(frame.data)
+            // A copy, because a waiting part would hold the whole message, with its unknown fields.
+            Ok(Bytes::copy_from_slice(&frame.data))
         } else {
             Err(frame.error)
         };
@@ -721,6 +727,18 @@ mod tests {
         let forwarded = forward_log(futures::stream::pending(), &user);
         let ended = tokio::time::timeout(NODE_HEARTBEAT_PERIOD, forwarded).await;
         assert!(matches!(ended, Ok(Ok(()))));
+    }
+
+    #[tokio::test]
+    async fn a_large_frame_ends_a_log() {
+        let (user, mut received) = mpsc::channel(2);
+        let frames = [1, STREAM_FRAME_MAX_BYTES].map(|bytes| SendLogsRequest {
+            data: vec![0; bytes].into(),
+            ..SendLogsRequest::default()
+        });
+        assert!(forward_log(futures::stream::iter(frames).map(Ok), &user).await.is_err());
+        assert_eq!(received.try_recv(), Ok(Ok(Bytes::from_static(&[0]))));
+        assert!(received.is_empty());
     }
 
     #[test]

@@ -26,11 +26,13 @@ pub(in crate::transport::tests) async fn serve_http(
         .map(|(head, body)| (head.to_owned(), body.to_owned()))
         .expect("a head");
     let say = async |text: String| {
-        let data = StreamData {
-            channel: StreamChannel::Stdout.into(),
-            data: text.into(),
-        };
-        let _ = output.send(Frame::Data(data)).await;
+        for piece in text.as_bytes().chunks(crate::limits::STREAM_PIECE_MAX_BYTES) {
+            let data = StreamData {
+                channel: StreamChannel::Stdout.into(),
+                data: piece.to_vec().into(),
+            };
+            let _ = output.send(Frame::Data(data)).await;
+        }
     };
     let target = head.split(' ').nth(1).expect("a target").to_owned();
     match target.as_str() {
