@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 pub(crate) const STANDARD: &str = "/var/lib/kubelet";
 /// Name of the directory of CSI volumes among a pod's volumes.
 const CSI_VOLUMES: &str = "kubernetes.io~csi";
+/// Mode of the directories above volumes, as with the kubelet.
+const VOLUMES_MODE: u32 = 0o750;
 
 /// The agent's directory for plugins.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,6 +85,14 @@ impl KubeletDirectory {
             self.pod_resources(),
         ] {
             std::fs::create_dir_all(directory)?;
+        }
+        Ok(())
+    }
+
+    /// Keeps other users of the machine from the volumes, also if this directory is outside the agent's own.
+    pub(crate) fn close_volumes(&self) -> io::Result<()> {
+        for directory in [self.pods(), self.csi()] {
+            std::fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(VOLUMES_MODE))?;
         }
         Ok(())
     }

@@ -322,6 +322,10 @@ pub(crate) const DNS_CACHE_ANSWERS_MAX: usize = 1_024;
 pub(crate) const CONTAINERD_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest comment in the packet filter, in bytes: `nft` reads no longer one back from a saved ruleset.
 pub(crate) const FILTER_COMMENT_BYTES_MAX: usize = 127;
+/// Time for which an agent that stops lets the runtime finish starting containers.
+pub(crate) const START_DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
+/// Period for checking that a pod has not moved a `subPath` of a starting container to a path that is too long.
+pub(crate) const SUB_PATH_CHECK_PERIOD: Duration = Duration::from_millis(50);
 /// Period for reading the number of connections that the kernel tracks.
 pub(crate) const CONNECTIONS_CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// Fill of the kernel's table of tracked connections above which the agent counts them by pod, in percent.

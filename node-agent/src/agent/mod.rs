@@ -43,6 +43,7 @@ use crate::time::wall_now;
 use crate::usage::operations::OperationCounts;
 use crate::volume::tokens::Tokens;
 use nix::fcntl::{Flock, FlockArg};
+use nix::sys::stat::Mode;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -124,12 +125,16 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
         () = config.switcher.leaving() => Ok(()),
         started = work => {
             let started = started?;
+            let left = async {
+                config.switcher.leaving().await;
+                started.permits.drain().await;
+            };
             tokio::select! {
                 () = supervise(started.containerd) => Ok(()),
                 () = connect_pods(started.pod_network, started.network, &started.events) => Ok(()),
                 () = started.driver.run(shutdown) => Ok(()),
                 // Unlike a signal, this never ends the pods.
-                () = config.switcher.leaving() => Ok(()),
+                () = left => Ok(()),
             }
         }
     }
@@ -165,6 +170,7 @@ async fn supervise(containerd: Option<Containerd>) {
 
 struct Started {
     driver: driver::Driver,
+    permits: Permits,
     containerd: Option<Containerd>,
     pod_network: Option<PodNetwork>,
     network: SharedNetwork,
@@ -187,6 +193,8 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
     let credentials = credentials(config, &store).await?;
     if config.runtime != RuntimeChoice::Process {
         protect_from_memory_shortage();
+        // containerd inherits the mask. With a stricter one, other users than root cannot enter a container's root directory.
+        nix::sys::stat::umask(Mode::S_IWGRP | Mode::S_IWOTH);
     }
     let (runtime, containerd) = start_runtime(config, &layout).await?;
     forget_service(&layout);
@@ -264,13 +272,14 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
         on_signal: config.ends_pods_on_stop,
     };
     let pulls = prepare_pulls(config, &layout, runtime.as_ref()).await?;
+    let permits = Permits::default();
     let context = OperationContext {
         runtime,
         journals,
         layout,
         node: Arc::new(facts),
         events: events.clone(),
-        permits: Permits::default(),
+        permits: permits.clone(),
         groups,
         pulls,
         network: network.clone(),
@@ -287,6 +296,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
     }
     Ok(Started {
         driver,
+        permits,
         containerd,
         pod_network,
         network,
@@ -364,12 +374,17 @@ fn open_data_directory(config: &AgentConfig, layout: &Layout) -> Result<Flock<st
         path: config.data_dir.clone(),
         source,
     };
-    // Other users need to reach volumes below this directory, but must not list it.
-    make_private_directory(layout.root()).map_err(unusable)?;
+    // Paths of volumes are no secret, and their files are open to a container's users. A container runtime mounts them as root,
+    // so only plain processes of other users need a way there.
+    let mode = if config.runtime == RuntimeChoice::Process {
+        0o711
+    } else {
+        0o700
+    };
     for directory in [layout.root().to_owned(), layout.pods(), layout.volumes()] {
         make_private_directory(&directory).map_err(unusable)?;
-        let passable = std::os::unix::fs::PermissionsExt::from_mode(0o711);
-        std::fs::set_permissions(&directory, passable).map_err(unusable)?;
+        let permissions = std::os::unix::fs::PermissionsExt::from_mode(mode);
+        std::fs::set_permissions(&directory, permissions).map_err(unusable)?;
     }
     let file = std::fs::File::create(layout.root().join("lock")).map_err(unusable)?;
     Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| AgentError::InUse {
@@ -563,6 +578,22 @@ async fn remove_sandboxes(runtime: &Arc<dyn Runtime>) -> Result<(), RuntimeError
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn other_users_reach_volumes_only_for_plain_processes() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut config = AgentConfig::new("n", directory.path(), Vec::new());
+        let layout = Layout::new(directory.path().to_owned());
+        for (runtime, expected) in [(RuntimeChoice::Process, 0o711), (RuntimeChoice::Containerd, 0o700)] {
+            config.runtime = runtime;
+            let lock = open_data_directory(&config, &layout).unwrap();
+            for path in [layout.root().to_owned(), layout.pods(), layout.volumes()] {
+                let mode = std::os::unix::fs::MetadataExt::mode(&path.metadata().unwrap());
+                assert_eq!(mode & 0o777, expected, "{}", path.display());
+            }
+            drop(lock);
+        }
+    }
 
     #[test]
     fn no_pod_gets_all_process_ids() {

@@ -10,7 +10,7 @@ use crate::pod::hosts;
 use crate::pod::machine::{grace_seconds, is_sidecar};
 use crate::pod::spec::spec_of;
 use crate::runtime::{ContainerConfig, ImageUser, SandboxConfig, Security, SecurityProfile};
-use crate::volume;
+use crate::volume::{self, sub_path::Mounted};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -66,36 +66,52 @@ impl OperationContext {
         permit: Permit,
     ) -> Result<(), OrderFailure> {
         let (name, attempt) = (container.name.clone(), container.attempt);
-        let made = async {
+        let resolved = async {
             self.await_policies(order).await?;
             self.check_user(order, &container).await?;
             self.name_user(&mut container).await?;
             self.tell_missing_isolation(order, &container);
             self.tell_missing_labels(order, &name);
             self.resolve_variables(order, &mut container).await?;
-            container = self.resolve_sub_paths(order, container).await?;
+            self.resolve_sub_paths(order, container).await
+        };
+        let (mut container, mounted) = match resolved.await {
+            Ok(resolved) => resolved,
+            Err(failure) => return Err(self.not_created(order, &name, failure).await),
+        };
+        let made = async {
             self.write_hosts_file(order, &container)?;
             self.make_mount_places(order, &container).await?;
             self.provide_devices(order, &mut container).await?;
             let created = self.runtime.create_container(sandbox_id, sandbox, &container).await;
             created.map_err(of_runtime("CreateContainerError"))
         };
-        match made.await {
-            Ok(id) => {
-                let message = format!("Created container: {name}");
-                self.tell_of(order, &name, PodEvent::normal("Created", message));
-                if let Err(error) = self.layout.logs().link(&order.identity, (&name, attempt), &id) {
-                    tracing::warn!(pod = %order.identity, %error, "log collectors will not find the container's log");
-                }
-                self.start_container(order, &id, &name, permit).await
+        let mut run = std::pin::pin!(async {
+            let id = match made.await {
+                Ok(id) => id,
+                Err(failure) => return Err(self.not_created(order, &name, failure).await),
+            };
+            let message = format!("Created container: {name}");
+            self.tell_of(order, &name, PodEvent::normal("Created", message));
+            if let Err(error) = self.layout.logs().link(&order.identity, (&name, attempt), &id) {
+                tracing::warn!(pod = %order.identity, %error, "log collectors will not find the container's log");
             }
-            Err(failure) => {
-                self.release_sub_paths(order, &name).await;
-                let message = format!("Error: {}", failure.message);
-                self.tell_of(order, &name, PodEvent::warning("Failed", message));
-                Err(failure)
-            }
+            self.start_container(order, &id, &name, permit).await
+        });
+        // The pod decides how long its start takes: it can mount a pipe as `/etc/passwd`.
+        tokio::select! {
+            outcome = &mut run => return outcome,
+            () = mounted.too_deep() => self.release_sub_paths(order, &name).await,
         }
+        run.await
+    }
+
+    /// Cleans up after a container that could not be created, and reports the failure.
+    async fn not_created(&self, order: &Order, name: &str, failure: OrderFailure) -> OrderFailure {
+        self.release_sub_paths(order, name).await;
+        let message = format!("Error: {}", failure.message);
+        self.tell_of(order, name, PodEvent::warning("Failed", message));
+        failure
     }
 
     /// Gives the container the devices that it asks for.
@@ -221,13 +237,13 @@ impl OperationContext {
         &self,
         order: &Order,
         mut container: ContainerConfig,
-    ) -> Result<ContainerConfig, OrderFailure> {
+    ) -> Result<(ContainerConfig, Mounted), OrderFailure> {
         if container
             .mounts
             .iter()
             .all(|mount| mount.sub_path.as_os_str().is_empty())
         {
-            return Ok(container);
+            return Ok((container, Mounted::default()));
         }
         let unusable = |error: &dyn std::fmt::Display| {
             let message = format!("a subPath cannot be used: {error}");
@@ -237,7 +253,7 @@ impl OperationContext {
         let directory = directory.map_err(|error| unusable(&error))?;
         let is_isolated = self.node.isolates_files();
         let resolved = tokio::task::spawn_blocking(move || {
-            volume::sub_path::resolve(&mut container, &directory, is_isolated).map(|()| container)
+            volume::sub_path::resolve(&mut container, &directory, is_isolated).map(|mounted| (container, mounted))
         });
         let resolved = resolved.await.map_err(|error| unusable(&error))?;
         resolved.map_err(|error| unusable(&error))
@@ -266,7 +282,10 @@ impl OperationContext {
         name: &str,
         permit: Permit,
     ) -> Result<(), OrderFailure> {
-        let started = self.runtime.start_container(id).await;
+        let started = self
+            .permits
+            .without_interruption(self.runtime.start_container(id))
+            .await;
         self.release_sub_paths(order, name).await;
         if let Err(error) = started {
             let message = format!("Error: {}", error.one_line());

@@ -6,7 +6,7 @@ use crate::pod::Operation;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, RwLock, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Held while an operation runs. It counts for a limited time only, so that an operation that hangs does not hold up those of other
@@ -61,6 +61,8 @@ pub(crate) struct Permits {
     removals: SharedLimit,
     pulls: SharedLimit,
     probes: Arc<Semaphore>,
+    /// Each call that must not be interrupted holds it for reading. An agent that stops takes it for writing.
+    uninterrupted: Arc<RwLock<()>>,
 }
 
 impl Default for Permits {
@@ -70,6 +72,7 @@ impl Default for Permits {
             removals: SharedLimit::new(limits::REMOVALS_IN_PARALLEL_MAX),
             pulls: SharedLimit::new(limits::PULLS_IN_PARALLEL_MAX),
             probes: Arc::new(Semaphore::new(limits::PROBES_IN_PARALLEL_MAX)),
+            uninterrupted: Arc::default(),
         }
     }
 }
@@ -89,6 +92,20 @@ impl Permits {
     /// Waits until an image may be pulled.
     pub(super) async fn for_pull(&self, namespace: &str) -> Permit {
         self.pulls.take(namespace, limits::PULL_PERMIT_PERIOD).await
+    }
+
+    /// Runs a call for which [`Permits::drain`] waits. containerd fails a container whose start is cancelled, and a pod that never
+    /// restarts fails with it.
+    pub(super) async fn without_interruption<T>(&self, call: impl Future<Output = T>) -> T {
+        let _running = self.uninterrupted.read().await;
+        call.await
+    }
+
+    /// Waits up to [`limits::START_DRAIN_TIMEOUT`] for such calls to end. If they do, no further one begins.
+    pub(crate) async fn drain(&self) {
+        if let Ok(closed) = tokio::time::timeout(limits::START_DRAIN_TIMEOUT, self.uninterrupted.write()).await {
+            std::mem::forget(closed);
+        }
     }
 
     /// Waits until a probe may run.
@@ -116,6 +133,22 @@ mod tests {
     use futures::StreamExt as _;
     use futures::stream::FuturesUnordered;
     use tokio::time::Instant;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_waits_for_a_start_for_a_limited_time() {
+        let limit = limits::START_DRAIN_TIMEOUT;
+        for (start_takes, stop_takes, is_closed) in [(limit / 2, limit / 2, true), (limit * 2, limit, false)] {
+            let (permits, began) = (Permits::default(), Instant::now());
+            let start = permits.without_interruption(tokio::time::sleep(start_takes));
+            let stop = async {
+                permits.drain().await;
+                began.elapsed()
+            };
+            assert_eq!(futures::future::join(start, stop).await.1, stop_takes);
+            let next = tokio::time::timeout(limit, permits.without_interruption(async {}));
+            assert_eq!(next.await.is_err(), is_closed);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn probes_that_hang_delay_others_for_a_moment_only() {

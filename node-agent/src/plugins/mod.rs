@@ -63,6 +63,9 @@ impl Plugins {
     pub(crate) fn prepare(&self, layout: &Layout, is_isolated: bool) -> std::io::Result<()> {
         let directory = layout.kubelet();
         directory.create()?;
+        if is_isolated {
+            directory.close_volumes()?;
+        }
         if is_isolated && let Err(error) = make_shared(directory.root()) {
             // Only storage drivers in pods need this.
             tracing::warn!(directory = %directory.root().display(), %error, "mounts of storage drivers in pods stay in these pods");

@@ -3,6 +3,7 @@
 //! A container can replace a directory with a link at any time, so a checked path may lead out of the volume when it is
 //! used. Therefore each path is opened step by step from the volume's root, and the opened directory is bind-mounted.
 
+use crate::limits::SUB_PATH_CHECK_PERIOD;
 use crate::mounts::unmount_below;
 use crate::paths::{join_component, join_relative, make_private_directory};
 use crate::runtime::{ContainerConfig, Mount};
@@ -24,10 +25,30 @@ const DEPTH_MAX: usize = 128;
 /// Directory of these mounts, beside the pod's volumes.
 const MOUNTS: &str = "volume-subpaths";
 
+/// Parts of volumes that are mounted on the host for one container.
+///
+/// A pod can move such a part to a very long path, and runc starts no container while the host's table of mounts has a line of
+/// more than 64 KiB. So they are [released](release) after the container's start, or as soon as one is too deep.
+#[derive(Debug, Default)]
+pub(crate) struct Mounted(Vec<OwnedFd>);
+
+impl Mounted {
+    /// Waits until a part has too long a path.
+    pub(crate) async fn too_deep(&self) {
+        if self.0.is_empty() {
+            return std::future::pending().await;
+        }
+        while !self.0.iter().any(is_too_deep) {
+            tokio::time::sleep(SUB_PATH_CHECK_PERIOD).await;
+        }
+    }
+}
+
 /// Resolves the `subPath` mounts of a container. `pod_directory` is the pod's directory. Without isolation, nothing is
 /// mounted: the container can reach all files of its user anyway.
-pub(crate) fn resolve(container: &mut ContainerConfig, pod_directory: &Path, is_isolated: bool) -> io::Result<()> {
+pub(crate) fn resolve(container: &mut ContainerConfig, pod_directory: &Path, is_isolated: bool) -> io::Result<Mounted> {
     let name = container.name.clone();
+    let mut mounted = Mounted::default();
     for (index, mount) in container.mounts.iter_mut().enumerate() {
         let sub_path = std::mem::take(&mut mount.sub_path);
         if sub_path.as_os_str().is_empty() {
@@ -36,20 +57,27 @@ pub(crate) fn resolve(container: &mut ContainerConfig, pod_directory: &Path, is_
         let part = open_beneath(&mount.host_path, &sub_path)?;
         mount.host_path = if is_isolated {
             let place = place_of(pod_directory, mount, &name, index)?;
+            if is_too_deep(&part) {
+                return Err(io::Error::other(format!("{} has too long a path", sub_path.display())));
+            }
             bind(&part, &place)?;
+            mounted.0.push(part);
             place
         } else {
             // The files of a volume move when they change, but this path stays.
             mount.host_path.join(sub_path)
         };
     }
-    Ok(())
+    Ok(mounted)
 }
 
-/// Removes the host's mounts for a container that has started, or has failed to. A running container has its own copies.
-///
-/// A pod can move a mounted directory to a very long path, and runc starts no container while the host's table of mounts has
-/// such a line. The places go too, so that a late start fails instead of mounting empty directories.
+/// Returns true if the path of an opened part is longer than `PATH_MAX`.
+fn is_too_deep(part: &OwnedFd) -> bool {
+    nix::fcntl::readlink(&descriptor_path(part)) == Err(Errno::ENAMETOOLONG)
+}
+
+/// Removes the host's mounts for a container. A running container has its own copies. The places go too, so that a late start
+/// fails instead of mounting empty directories.
 pub(crate) fn release(pod_directory: &Path, container: &str) -> io::Result<()> {
     for volume in entries(&pod_directory.join(MOUNTS))? {
         for place in entries(&join_component(&volume, container).map_err(io::Error::other)?)? {
@@ -251,6 +279,20 @@ mod tests {
         symlink("a/".repeat(DEPTH_MAX), root.join("deep")).unwrap();
         assert!(path_of(&root, "deep").is_ok());
         assert!(path_of(&root, "deep/a").is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_part_that_is_moved_to_a_long_path_is_noticed() {
+        let (_directory, root, _) = volume();
+        let mounted = Mounted(vec![open_beneath(&root, Path::new("part")).unwrap()]);
+        let is_noticed = async || {
+            let patience = SUB_PATH_CHECK_PERIOD * 2;
+            tokio::time::timeout(patience, mounted.too_deep()).await.is_ok()
+        };
+        assert!(!is_noticed().await);
+        let deep = open_beneath(&root, Path::new(&format!("{}/", "d".repeat(255)).repeat(16))).unwrap();
+        std::fs::rename(root.join("part"), descriptor_path(&deep).join("part")).unwrap();
+        assert!(is_noticed().await);
     }
 
     #[test]

@@ -307,6 +307,7 @@ impl Driver {
                 () = tokio::time::sleep_until(wake_at) => {}
             }
         }
+        self.context.permits.drain().await;
         // An aborted task runs until its next await. Wait for it, because it works on files that the next agent will
         // use.
         self.session.shutdown().await;
