@@ -104,6 +104,7 @@ impl Permits {
     /// Waits up to [`limits::START_DRAIN_TIMEOUT`] for such calls to end. If they do, no further one begins.
     pub(crate) async fn drain(&self) {
         if let Ok(closed) = tokio::time::timeout(limits::START_DRAIN_TIMEOUT, self.uninterrupted.write()).await {
+            #[expect(clippy::mem_forget, reason = "the lock stays taken until the agent has gone")]
             std::mem::forget(closed);
         }
     }
