@@ -194,3 +194,18 @@ fn definitions_share_the_work_of_their_reader() {
         assert_eq!(outcome.is_ok(), is_allowed, "{text}");
     }
 }
+
+#[test]
+fn sorting_puts_nan_last() {
+    let list = "lists.range(30).map(i, i % 3 == 0 ? 0.0 / 0.0 : double(i * 7 % 31))";
+    for sort in ["sort()", "sortBy(x, x)"] {
+        let text = format!("{list}.{sort}.slice(0, 20).isSorted()");
+        assert_eq!(evaluate(&text, &Json::Null).unwrap(), json!(true), "{sort}");
+    }
+}
+
+#[test]
+fn a_local_time_after_the_last_year_is_written_in_utc() {
+    let text = "string(timestamp('9999-12-31T23:00:00+05:00') + duration('2h'))";
+    assert_eq!(evaluate(text, &Json::Null).unwrap(), json!("9999-12-31T20:00:00Z"));
+}

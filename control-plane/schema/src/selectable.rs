@@ -2,16 +2,13 @@
 
 use std::collections::HashSet;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use crate::{
-    field_error::FieldErrors, field_path, jsonpath::JsonPath, limits, node::ValueType, props::Props, schema::Schema,
-    text,
-};
+use crate::{field_error::FieldErrors, field_path, limits, node::ValueType, props::Props, schema::Schema, text};
 
 /// Selectable fields of a version.
 #[derive(Debug, Clone)]
-pub struct SelectableFields(Vec<(String, JsonPath)>);
+pub struct SelectableFields(Vec<String>);
 
 impl SelectableFields {
     /// Compiles the fields of a version.
@@ -25,9 +22,7 @@ impl SelectableFields {
             errors.index(index, |errors| {
                 errors.field("jsonPath", |errors| check(path, schema, &mut seen, errors));
             });
-            if let Ok(parsed) = format!("{{{path}}}").parse() {
-                compiled.push((path.trim_start_matches('.').to_owned(), parsed));
-            }
+            compiled.push(path.trim_start_matches('.').to_owned());
         }
         if seen.len() > limits::SELECTABLE_FIELDS {
             errors.too_many(seen.len(), limits::SELECTABLE_FIELDS);
@@ -37,17 +32,19 @@ impl SelectableFields {
 
     /// Returns the names that selectors use, such as `spec.color`.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|(name, _)| name.as_str())
+        self.0.iter().map(String::as_str)
     }
 
-    /// Returns the names with the values of an object. A missing value is empty.
-    pub fn values(&self, object: &Value) -> Vec<(&str, String)> {
-        let value = |path: &JsonPath| {
-            let found = path.values(object).unwrap_or_default();
-            let value = found.first().filter(|value| !value.is_null());
-            value.map_or_else(String::new, |value| text::shown(value))
-        };
-        self.0.iter().map(|(name, path)| (name.as_str(), value(path))).collect()
+    /// Returns the value of a selectable field, or `None` for another name. A missing value is empty.
+    ///
+    /// It visits only the path, because each watch calls it for each change.
+    pub fn value(&self, name: &str, object: &Map<String, Value>) -> Option<String> {
+        self.names().find(|known| *known == name)?;
+        let mut steps = name.split('.');
+        let root = object.get(steps.next()?);
+        let found = root.and_then(|root| steps.try_fold(root, |value, step| value.get(step)));
+        let found = found.filter(|value| !value.is_null());
+        Some(found.map_or_else(String::new, text::shown))
     }
 }
 
@@ -110,9 +107,11 @@ mod tests {
         let fields = SelectableFields::compile(&fields, &schema(), &mut errors);
         assert_eq!(errors.into_errors(), []);
         assert!(fields.names().eq(["spec.color", "spec.size", "spec.on"]));
-        let values = fields.values(&json!({"spec": {"color": "red", "size": 5}}));
-        let texts: Vec<&str> = values.iter().map(|(_, value)| value.as_str()).collect();
+        let object = json!({"spec": {"color": "red", "size": 5}});
+        let object = object.as_object().expect("an object");
+        let texts: Vec<String> = fields.names().filter_map(|name| fields.value(name, object)).collect();
         assert_eq!(texts, ["red", "5", ""]);
+        assert_eq!(fields.value("spec", object), None);
     }
 
     #[test]
@@ -147,7 +146,7 @@ mod tests {
 
     #[test]
     fn there_is_a_most_of_fields() {
-        let properties: serde_json::Map<_, _> = (0..9).map(|i| (format!("f{i}"), json!({"type": "string"}))).collect();
+        let properties: Map<_, _> = (0..9).map(|i| (format!("f{i}"), json!({"type": "string"}))).collect();
         let schema = Schema::load(&json!({"type": "object", "properties": properties}));
         for (count, expected) in [(8, 0), (9, 1)] {
             let paths: Vec<Value> = (0..count).map(|i| json!({"jsonPath": format!(".f{i}")})).collect();

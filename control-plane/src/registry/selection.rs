@@ -1,5 +1,7 @@
 //! Label and field selectors, checked against the kind that they select from.
 
+use std::collections::{BTreeMap, btree_map::Entry};
+
 use trireme_logic::kind::KindInfo;
 use trireme_proto::selector::{FieldSelector, LabelSelector};
 
@@ -98,12 +100,20 @@ impl Selection {
     /// # Errors
     /// `InternalError` if the object cannot be decoded.
     pub fn matches(&self, stored: &Stored) -> Result<bool, ApiError> {
+        // A value can be large, and many terms can name it. It is copied once.
+        let mut values: BTreeMap<&str, String> = BTreeMap::new();
         for requirement in self.fields.requirements() {
             let equal = match requirement.path.as_str() {
                 NAME => stored.key().name == requirement.value,
                 NAMESPACE => stored.key().namespace == requirement.value,
                 NODE if topics::tells_nodes(stored.ops()) => topics::is_on_node(stored, &requirement.value),
-                path => stored.object()?.selectable_field(path).unwrap_or_default() == requirement.value,
+                path => match values.entry(path) {
+                    Entry::Occupied(known) => *known.get() == requirement.value,
+                    Entry::Vacant(place) => {
+                        let value = stored.object()?.selectable_field(path).unwrap_or_default();
+                        *place.insert(value) == requirement.value
+                    }
+                },
             };
             if equal != requirement.equal {
                 return Ok(false);

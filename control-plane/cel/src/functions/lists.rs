@@ -230,8 +230,11 @@ fn sort<'a>(arguments: &[Value<'a>], work: &Work) -> Outcome<'a> {
         return Err(EvaluationError::failed("list elements must be comparable"));
     }
     let mut pairs: Vec<(Value<'a>, Value<'a>)> = keys.into_iter().zip(sorted).collect();
-    // Numbers that have no order keep their places.
-    pairs.sort_by(|(one, _), (other, _)| compare(one, other).unwrap_or(Ordering::Equal));
+    // NaN comes last. `sort_by` panics unless the order is total.
+    let is_unordered = |key: &Value<'a>| compare(key, key).is_err();
+    pairs.sort_by(|(one, _), (other, _)| {
+        compare(one, other).unwrap_or_else(|_| is_unordered(one).cmp(&is_unordered(other)))
+    });
     Ok(Value::list(pairs.into_iter().map(|(_, item)| item).collect()))
 }
 

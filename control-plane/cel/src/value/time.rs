@@ -212,7 +212,16 @@ fn offset_seconds(text: &str) -> Result<i64, EvaluationError> {
 impl fmt::Display for Timestamp {
     /// Writes RFC 3339, with the offset in which the time was written.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let local = civil(self.seconds + i64::from(self.offset_seconds), 0).ok_or(fmt::Error)?;
+        let local = match civil(self.seconds + i64::from(self.offset_seconds), 0) {
+            Some(local) => local,
+            // The offset leads beyond the year 9999. An error would make `to_string` panic.
+            None if self.offset_seconds != 0 => {
+                let mut utc = *self;
+                utc.offset_seconds = 0;
+                return write!(f, "{utc}");
+            }
+            None => return Err(fmt::Error),
+        };
         // Without nanoseconds, the standard form ends with the seconds.
         write!(f, "{local}")?;
         if self.nanos != 0 {

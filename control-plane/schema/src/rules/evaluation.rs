@@ -89,9 +89,9 @@ impl Evaluation<'_> {
         match value {
             Value::Array(items) => {
                 let Some(node) = &node.items else { return Ok(()) };
-                let old_items = old.map(Old::items).unwrap_or_default();
+                let mut old_items = old.map(Old::items).unwrap_or_default();
                 for (index, item) in items.iter().enumerate() {
-                    let old = old_items.get(item);
+                    let old = old_items.take(item);
                     self.below(|errors| errors.enter_index(index), node, item, old, pair)?;
                 }
             }

@@ -22,7 +22,8 @@ pub(crate) struct Old<'a> {
 /// Old items of a list by their keys.
 #[derive(Debug, Default)]
 pub(crate) struct OldItems<'a> {
-    by_key: HashMap<String, Old<'a>>,
+    /// Items that were not taken yet, the first one last.
+    by_key: HashMap<String, Vec<Old<'a>>>,
     keys: &'a [String],
 }
 
@@ -44,11 +45,10 @@ impl<'a> Old<'a> {
             return OldItems::default();
         };
         let keys = &self.node.list_map_keys;
-        let mut by_key = HashMap::with_capacity(items.len());
-        for item in items {
+        let mut by_key: HashMap<String, Vec<Self>> = HashMap::with_capacity(items.len());
+        for item in items.iter().rev() {
             if let Some(key) = key_of(item, keys) {
-                // The first of several items with the same key counts.
-                by_key.entry(key).or_insert(Self::new(item, node));
+                by_key.entry(key).or_default().push(Self::new(item, node));
             }
         }
         OldItems { by_key, keys }
@@ -63,11 +63,11 @@ impl<'a> Old<'a> {
                 old.len() == fields.len() && fields.iter().all(is_same)
             }
             (Value::Array(old), Value::Array(items)) if self.node.list_type == ListType::Map => {
-                let old_items = self.items();
+                let mut old_items = self.items();
                 old.len() == items.len()
                     && items
                         .iter()
-                        .all(|item| old_items.get(item).is_some_and(|old| old.equals(item)))
+                        .all(|item| old_items.take(item).is_some_and(|old| old.equals(item)))
             }
             (old, new) => old == new,
         }
@@ -75,12 +75,13 @@ impl<'a> Old<'a> {
 }
 
 impl<'a> OldItems<'a> {
-    /// Returns the old version of an item.
-    pub(crate) fn get(&self, item: &Value) -> Option<Old<'a>> {
+    /// Removes and returns the old version of an item. Items with the same key correspond in their order. If they shared
+    /// one old item, each of many small duplicates would cost as much as that item is large.
+    pub(crate) fn take(&mut self, item: &Value) -> Option<Old<'a>> {
         if self.by_key.is_empty() {
             return None;
         }
-        self.by_key.get(&key_of(item, self.keys)?).copied()
+        self.by_key.get_mut(&key_of(item, self.keys)?)?.pop()
     }
 }
 

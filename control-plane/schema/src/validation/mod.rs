@@ -190,12 +190,12 @@ impl Validator {
 
     fn items(&mut self, node: &Node, constraints: Option<&Constraints>, items: &[Value], old: Option<Old<'_>>) {
         if let Some(node) = &node.items {
-            let old_items = old.map_or_else(OldItems::default, Old::items);
+            let mut old_items = old.map_or_else(OldItems::default, Old::items);
             for (index, item) in items.iter().enumerate() {
                 let length = self.path.len();
                 // Writing to a string cannot fail.
                 let _ = write!(self.path, "[{index}]");
-                self.value(node, item, old_items.get(item));
+                self.value(node, item, old_items.take(item));
                 self.path.truncate(length);
             }
         }

@@ -396,3 +396,19 @@ fn many_unchanged_errors_do_not_hide_a_new_one() {
     let (old, new) = (json!({ "a": list }), json!({"a": list, "field": 1}));
     assert_eq!(errors_of(&schema, &new, Some(&old)), [type_error("string", "integer")]);
 }
+
+#[test]
+fn an_old_item_corresponds_to_one_new_item() {
+    let schema = json!({
+        "type": "array", "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["k"],
+        "items": {"type": "object", "properties": {"k": {"type": "string"}, "v": {"type": "integer"}}},
+    });
+    let node = build(Props::of(&schema).expect("a schema"));
+    let list = json!([{"k": "a", "v": 1}, {"k": "a", "v": 2}]);
+    let old = Old::new(&list, &node);
+    let mut items = old.items();
+    let taken = [(); 3].map(|()| items.take(&list[0]).map(|old| old.value));
+    assert_eq!(taken, [Some(&list[0]), Some(&list[1]), None]);
+    assert!(old.equals(&list));
+    assert!(!old.equals(&json!([list[0], list[0]])));
+}

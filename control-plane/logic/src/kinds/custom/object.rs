@@ -281,11 +281,13 @@ impl Object for CustomObject {
     }
 
     fn selectable_field(&self, path: &str) -> Option<String> {
-        let values = self.kind.compiled().selectable_fields.values(&self.shown());
-        values
-            .into_iter()
-            .find(|(name, _)| *name == path)
-            .map(|(_, value)| value)
+        let value = self.kind.compiled().selectable_fields.value(path, self.body.fields())?;
+        Some(match path {
+            _ if self.lost_version.is_some() => String::new(),
+            "apiVersion" => api_version(&self.kind.info),
+            "kind" => self.kind.info.kind.to_owned(),
+            _ => value,
+        })
     }
 
     fn scale(&self) -> Option<Scale> {
