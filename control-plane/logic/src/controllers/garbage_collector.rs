@@ -1,8 +1,8 @@
 //! Deletes dependents of deleted owners, and delays the deletion of owners that wait for their dependents.
 //!
-//! A key is the uid of an owner, stored as the name of an [`ObjectKey`] without namespace. An owner counts as deleted
-//! only if its kind is known here. A reference to an unknown kind never deletes anything, because missing knowledge
-//! must not destroy data.
+//! A key has the uid of an owner as its name, and the namespace of the objects to handle; without one it covers all. So
+//! the queue charges the work to the namespace that causes it. An owner counts as deleted only if its kind is known here.
+//! A reference to an unknown kind never deletes anything, because missing knowledge must not destroy data.
 //!
 //! As in Kubernetes, a reference means the object of that kind and name in the dependent's namespace. An object with
 //! the same uid elsewhere does not keep a dependent. A cluster-scoped dependent has no namespace for a namespaced
@@ -54,7 +54,7 @@ impl Controller for GarbageCollector {
             let meta = object.metadata();
             let going = change.new.is_none() || meta.deletion_timestamp.is_some();
             if going && (holds(&**object) || world.owned_by(&meta.uid).next().is_some()) {
-                keys.insert(ObjectKey::new("", meta.uid.as_str()));
+                keys.insert(own_key(&**object));
             }
             // The object as a dependent: reconcile each owner that is not simply there.
             for owner in &meta.owner_references {
@@ -65,7 +65,7 @@ impl Controller for GarbageCollector {
                     Owner::Waiting | Owner::Gone => false,
                 };
                 if !is_settled {
-                    keys.insert(ObjectKey::new("", owner.uid.as_str()));
+                    keys.insert(key_of_reference(owner, &**object, world));
                 }
             }
         }
@@ -73,40 +73,37 @@ impl Controller for GarbageCollector {
         if let (Some(old), Some(new)) = (&change.old, &change.new)
             && old.metadata().uid != new.metadata().uid
         {
-            keys.insert(ObjectKey::new("", old.metadata().uid.as_str()));
+            keys.insert(own_key(&**old));
         }
         // Only an update can close a circle, because a new object has a uid that no other names.
         if let (Some(old), Some(new)) = (&change.old, &change.new)
             && old.metadata().owner_references != new.metadata().owner_references
             && owns_itself(world, &**new)
         {
-            keys.insert(ObjectKey::new("", new.metadata().uid.as_str()));
+            keys.insert(own_key(&**new));
         }
     }
 
     fn all_keys(&self, world: &World) -> BTreeSet<ObjectKey> {
-        let with_dependents = world.owner_uids().filter(|uid| {
-            world.owned_by(uid).any(|dependent| {
-                let references = &dependent.metadata().owner_references;
-                references.iter().any(|owner| {
-                    owner.uid == **uid
-                        && (is_orphaning(owner, world)
-                            || matches!(state_of(owner, &**dependent, world), Owner::Waiting | Owner::Gone))
-                })
-            })
-        });
-        let held = world
-            .tables()
-            .flat_map(|table| table.list(""))
-            .filter(|object| object.metadata().deletion_timestamp.is_some() && holds(&***object));
-        let held = held.map(|object| object.metadata().uid.as_str());
-        with_dependents.chain(held).map(|uid| ObjectKey::new("", uid)).collect()
+        let mut keys = BTreeSet::new();
+        for object in world.tables().flat_map(|table| table.list("")) {
+            let object: &dyn Object = &**object;
+            if object.metadata().deletion_timestamp.is_some() && holds(object) {
+                keys.insert(own_key(object));
+            }
+            for owner in &object.metadata().owner_references {
+                if is_orphaning(owner, world) || matches!(state_of(owner, object, world), Owner::Waiting | Owner::Gone)
+                {
+                    keys.insert(key_of_reference(owner, object, world));
+                }
+            }
+        }
+        keys
     }
 
     fn reconcile(&self, world: &World, key: &ObjectKey, _context: &Context) -> Outcome {
-        let uid = key.name.as_str();
         let mut outcome = Outcome::default();
-        match world.by_uid(uid) {
+        match world.by_uid(&key.name).filter(|owner| covers(key, &***owner)) {
             Some(owner) if is_going(&**owner, ORPHAN) => orphan(world, &**owner, &mut outcome),
             Some(owner) if is_going(&**owner, FOREGROUND) => delete_first(world, &**owner, &mut outcome),
             // The owner exists, but a reference may mean another object.
@@ -117,12 +114,36 @@ impl Controller for GarbageCollector {
                     let event = EventRecord::about(&**owner, EventType::Warning, "OwnerRefCircle", message);
                     outcome.events.push(event);
                 }
-                collect(world, uid, &mut outcome);
+                collect(world, key, &mut outcome);
             }
-            None => collect(world, uid, &mut outcome),
+            None => collect(world, key, &mut outcome),
         }
         outcome
     }
+}
+
+/// Returns the key of an object as an owner.
+fn own_key(object: &dyn Object) -> ObjectKey {
+    let meta = object.metadata();
+    ObjectKey::new(meta.namespace.as_str(), meta.uid.as_str())
+}
+
+/// Returns the key that handles a reference. A cluster-scoped owner that waits has dependents in any namespace.
+fn key_of_reference(reference: &OwnerReference, dependent: &dyn Object, world: &World) -> ObjectKey {
+    let waits_for_all = world.by_uid(&reference.uid).is_some_and(|owner| {
+        !owner.info().namespaced && owner.metadata().deletion_timestamp.is_some() && holds(&**owner)
+    });
+    let namespace = if waits_for_all {
+        ""
+    } else {
+        dependent.metadata().namespace.as_str()
+    };
+    ObjectKey::new(namespace, reference.uid.as_str())
+}
+
+/// True if the key handles the object's namespace.
+fn covers(key: &ObjectKey, object: &dyn Object) -> bool {
+    key.namespace.is_empty() || key.namespace == object.metadata().namespace
 }
 
 /// True if the object is among its owners, or among the owners of these, and so on.
@@ -145,8 +166,9 @@ fn owns_itself(world: &World, object: &dyn Object) -> bool {
 }
 
 /// Handles the dependents whose reference to the owner has no object.
-fn collect(world: &World, uid: &str, outcome: &mut Outcome) {
-    for dependent in world.owned_by(uid) {
+fn collect(world: &World, key: &ObjectKey, outcome: &mut Outcome) {
+    let uid = key.name.as_str();
+    for dependent in world.owned_by(uid).filter(|dependent| covers(key, &***dependent)) {
         if outcome.writes.len() >= WRITES_PER_RECONCILE {
             break;
         }

@@ -34,6 +34,7 @@ impl Controller for LocalPathProvisioner {
     fn keys_for(&self, change: &Change, world: &World, keys: &mut BTreeSet<ObjectKey>) {
         if change.of::<PersistentVolumeClaim>().is_some() {
             keys.insert(change.key.clone());
+            keys.extend(world.volumes_of_claim(&change.key).map(owners::key_of));
         } else if let Some((old, new)) = change.of::<PersistentVolume>() {
             if [old, new].into_iter().flatten().any(is_ours) {
                 keys.insert(change.key.clone());
@@ -113,7 +114,7 @@ fn reclaim(world: &World, volume: &PersistentVolume) -> Outcome {
     let meta = metadata_of(volume);
     let is_kept = storage::volume_spec(volume).persistent_volume_reclaim_policy != "Delete";
     if !owners::is_terminating(volume) {
-        if storage::volume_phase(volume) == "Released" && !is_kept {
+        if storage::volume_phase(volume) == "Released" && !is_kept && is_abandoned(world, volume) {
             outcome.writes.push(Write::delete(volume));
         }
         return outcome;
@@ -132,11 +133,57 @@ fn reclaim(world: &World, volume: &PersistentVolume) -> Outcome {
     outcome
 }
 
+/// True if the volume names a claim that is gone or has another volume. The phase `Released` does not prove that: it is
+/// outdated for a moment after an administrator has freed the volume, or given it to another claim.
+fn is_abandoned(world: &World, volume: &PersistentVolume) -> bool {
+    let reference = storage::volume_spec(volume).claim_ref.as_ref();
+    let Some(reference) = reference.filter(|reference| !reference.uid.is_empty()) else {
+        return false;
+    };
+    let key = ObjectKey::new(reference.namespace.as_str(), reference.name.as_str());
+    let may_use_it = |claim: &PersistentVolumeClaim| {
+        let chosen = &storage::claim_spec(claim).volume_name;
+        owners::uid_of(claim) == reference.uid && (chosen.is_empty() || *chosen == metadata_of(volume).name)
+    };
+    !world.is_unreadable(&PersistentVolumeClaim::INFO, &key) && !world.get(&key).is_some_and(may_use_it)
+}
+
 /// True if an agent will remove the directory. Deleting a Node says that its machine is gone with its data.
 fn has_agent(world: &World, node: &str) -> bool {
     let key = ObjectKey::new("", node);
     match world.get::<Node>(&key) {
         Some(node) => metadata_of(node).annotations.contains_key(VOLUME_DIRECTORY),
         None => world.is_unreadable(&Node::INFO, &key),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use trireme_proto::json::decode_value;
+
+    use super::*;
+
+    #[test]
+    fn a_released_volume_stays_if_it_was_freed_or_given_to_another_claim() {
+        let mut world = World::new();
+        let claim = json!({"metadata": {"namespace": "default", "name": "new", "uid": "2"}, "spec": {}});
+        let claim = decode_value::<PersistentVolumeClaim>(&claim).unwrap().value;
+        world.apply(crate::world::Mutation::Put(std::sync::Arc::new(claim)), 1);
+        for (reference, deletes) in [
+            (json!({"namespace": "default", "name": "old", "uid": "1"}), 1),
+            (json!({"namespace": "default", "name": "new", "uid": "1"}), 1),
+            (json!({"namespace": "default", "name": "new", "uid": "2"}), 0),
+            (json!({"namespace": "default", "name": "next"}), 0),
+            (json!({}), 0),
+        ] {
+            let volume = json!({
+                "metadata": {"name": "data"},
+                "spec": {"persistentVolumeReclaimPolicy": "Delete", "claimRef": reference},
+                "status": {"phase": "Released"},
+            });
+            let volume = decode_value::<PersistentVolume>(&volume).unwrap().value;
+            assert_eq!(reclaim(&world, &volume).writes.len(), deletes, "{reference}");
+        }
     }
 }

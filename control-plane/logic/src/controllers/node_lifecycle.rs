@@ -131,7 +131,6 @@ fn end_stranded(world: &World, node: &str, context: &Context, outcome: &mut Outc
         Some(SignKind::Renewal | SignKind::Creation) | None => false,
     };
     if !is_alive {
-        let pods = pods.take(WRITES_PER_RECONCILE);
         outcome
             .writes
             .extend(pod_gc::remove(pods, Some(NODE_GONE), context.now));
@@ -161,9 +160,7 @@ fn end_out_of_service(world: &World, node: &Node, context: &Context, outcome: &m
         return;
     }
     let pods = world.pods_on_node(&metadata_of(node).name);
-    let ending = pods
-        .filter(|pod| owners::is_terminating(*pod))
-        .take(WRITES_PER_RECONCILE);
+    let ending = pods.filter(|pod| owners::is_terminating(*pod));
     outcome.writes.extend(pod_gc::remove(ending, None, context.now));
 }
 

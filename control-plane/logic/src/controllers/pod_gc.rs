@@ -47,7 +47,7 @@ impl Controller for PodGc {
 
     fn reconcile(&self, world: &World, key: &ObjectKey, context: &Context) -> Outcome {
         if *key == all_finished() {
-            let surplus = surplus(world).into_iter().take(WRITES_PER_RECONCILE);
+            let surplus = surplus(world);
             return Outcome {
                 writes: remove(surplus, None, context.now),
                 requeue_at: Some(times::plus_seconds(context.now, FINISHED_PODS_CHECK_SECONDS)),
@@ -100,9 +100,11 @@ fn is_only_held(pod: &Pod) -> bool {
 }
 
 /// Reports pods as failed, then deletes them without a grace period. `disruption` is the message of the condition that
-/// tells their owners that the pods are not at fault.
+/// tells their owners that the pods are not at fault. Handles at most [`WRITES_PER_RECONCILE`] pods. Those that only
+/// finalizers keep do not count, because they can stay forever.
 pub(super) fn remove<'a>(pods: impl IntoIterator<Item = &'a Pod>, disruption: Option<&str>, now: Time) -> Vec<Write> {
-    let pods: Vec<&Pod> = pods.into_iter().filter(|pod| !is_only_held(pod)).collect();
+    let removable = pods.into_iter().filter(|pod| !is_only_held(pod));
+    let pods: Vec<&Pod> = removable.take(WRITES_PER_RECONCILE).collect();
     let unfinished = pods.iter().filter(|pod| !pods::is_finished(pod));
     let failed = unfinished.map(|pod| {
         let mut pod = (*pod).clone();

@@ -13,7 +13,7 @@ use crate::{
     controller::{Context, Controller, Write},
     facts::{conditions, owners, pods, times, tolerations},
     kind::metadata_of,
-    limits::{NODE_SILENCE_LIMIT_MS, NODE_TAKEOVER_GRACE_MS},
+    limits::{NODE_SILENCE_LIMIT_MS, NODE_TAKEOVER_GRACE_MS, WRITES_PER_RECONCILE},
     object::ObjectKey,
     testing::{at, harness::Harness, mk_deployment, mk_job, mk_meta, mk_namespace, mk_node, mk_pod, mk_stateful_set},
     world::{Mutation, World},
@@ -720,4 +720,25 @@ fn failed_zones_keep_their_pods_if_most_nodes_are_silent() {
     harness.alive.extend(["node-2", "node-3"].map(str::to_owned));
     harness.pass_seconds(60);
     assert_eq!(pods_on(&harness, "node-0") + pods_on(&harness, "node-1"), 0);
+}
+
+#[test]
+fn pods_that_finalizers_keep_do_not_hold_up_others_of_a_deleted_node() {
+    let mut world = World::new();
+    let held = (0..WRITES_PER_RECONCILE).map(|index| {
+        let mut pod = mk_pod("a", &format!("held-{index}"));
+        let meta = pod.metadata.get_or_insert_default();
+        meta.deletion_timestamp = Some(at(0));
+        meta.finalizers.push("example.com/hold".into());
+        (pod, "Failed")
+    });
+    for (mut pod, phase) in held.chain([(mk_pod("z", "web"), "Running")]) {
+        pod.spec.get_or_insert_default().node_name = "gone".to_owned();
+        pod.status.get_or_insert_default().phase = phase.to_owned();
+        world.apply(Mutation::Put(Arc::new(pod)), 1);
+    }
+    world.node_health.set_time(NODE_TAKEOVER_GRACE_MS + 1);
+    let context = Context { now: at(0), seed: 0 };
+    let outcome = NodeLifecycle.reconcile(&world, &ObjectKey::new("", "gone"), &context);
+    assert!(matches!(outcome.writes.last(), Some(Write::Delete { key, .. }) if key.name == "web"));
 }

@@ -8,6 +8,7 @@ use trireme_proto::api::{
 };
 
 use crate::{
+    controller::{Context, Controller},
     controllers::garbage_collector::{FOREGROUND, GarbageCollector, ORPHAN},
     kind::{Kind, metadata_of},
     limits::OWNER_CIRCLE_OBJECTS,
@@ -276,5 +277,21 @@ fn a_circle_of_owners_is_reported_once_and_left_alone() {
         harness.settle();
         assert_eq!(harness.messages("OwnerRefCircle").len(), events, "{size} objects");
         assert_eq!(harness.store.revision(), revision);
+    }
+}
+
+#[test]
+fn the_work_for_a_dependent_is_queued_in_its_namespace() {
+    let mut harness = Harness::with(Vec::new(), 10);
+    harness.create(config("dependent", vec![reference("v1", "ConfigMap", "x", "gone")]));
+    let keys = GarbageCollector.all_keys(&harness.store);
+    assert_eq!(Vec::from_iter(keys), [ObjectKey::new("default", "gone")]);
+    let context = Context {
+        now: harness.now,
+        seed: 1,
+    };
+    for (namespace, writes) in [("default", 1), ("other", 0), ("", 1)] {
+        let outcome = GarbageCollector.reconcile(&harness.store, &ObjectKey::new(namespace, "gone"), &context);
+        assert_eq!(outcome.writes.len(), writes, "{namespace}");
     }
 }
