@@ -77,8 +77,8 @@ pub(crate) struct AdmissionContext {
     pub(crate) expandable_storage_classes: BTreeSet<String>,
     /// Seconds for which pods stay on a node that is not ready; `None` for the usual time.
     pub(crate) default_toleration_seconds: Option<i64>,
-    /// Service accounts of the namespace, by name.
-    pub(crate) service_accounts: Arc<BTreeMap<String, PodAccount>>,
+    /// Service accounts of the namespace by name; at least the one that the object needs.
+    pub(crate) service_accounts: Arc<BTreeMap<String, Arc<PodAccount>>>,
     /// Runtime classes of the cluster, by name.
     pub(crate) runtime_classes: Arc<BTreeMap<String, Arc<RuntimeClass>>>,
     /// Standards for the pods of the namespace.
@@ -177,7 +177,7 @@ impl AdmissionLookup for AdmissionContext {
     }
 
     fn service_account(&self, _namespace: &str, name: &str) -> Option<PodAccount> {
-        self.service_accounts.get(name).cloned()
+        self.service_accounts.get(name).map(Arc::as_ref).cloned()
     }
 
     fn pod_security(&self, _namespace: &str) -> PodSecurityPolicy {

@@ -5,11 +5,11 @@
 //! not contend for one quota.
 
 use bytes::Bytes;
-use trireme_logic::object::Object;
+use trireme_logic::{admission::usage_of, object::Object};
 use trireme_proto::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
-use trireme_store::kv::{Consistency, Txn};
+use trireme_store::kv::Txn;
 
-use super::{Registry, at_revision, object_range, put, stored::encode};
+use super::{Registry, at_revision, object_range, policy::Accounts, put, stored::encode};
 use crate::{
     admission::{
         admit::{Charge, charge_quotas},
@@ -40,7 +40,7 @@ impl Registry {
                 return Ok(charges);
             }
         }
-        let context = self.policies.read(namespace, Consistency::Linearizable).await?;
+        let context = self.policies.read(namespace, &Accounts::None).await?;
         charge_quotas(Some(old), new, &context)
     }
 }
@@ -57,11 +57,8 @@ fn may_take_more(old: &dyn Object, new: &dyn Object) -> bool {
         return old.spec != new.spec || old.status != new.status;
     }
     if let (Some(old), Some(new)) = (old.downcast_ref::<Pod>(), new.downcast_ref::<Pod>()) {
-        let containers = |pod: &Pod| {
-            let spec = pod.spec.as_ref();
-            spec.map(|spec| (spec.containers.clone(), spec.init_containers.clone()))
-        };
-        return old.spec != new.spec && containers(old) != containers(new);
+        // The resources of the whole pod count, too, and a deadline moves the pod into another scope.
+        return old.spec != new.spec && usage_of(old) != usage_of(new);
     }
     false
 }
@@ -82,4 +79,29 @@ pub(super) fn add_charges(
         charged.push((charge.name.clone(), quota));
     }
     Ok(charged)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_pod_is_charged_for_each_change_of_its_usage() {
+        let pod =
+            |spec: Value| -> Pod { serde_json::from_value(json!({"metadata": {}, "spec": spec})).expect("a pod") };
+        let (small, large) = (
+            json!({"limits": {"memory": "1Mi"}}),
+            json!({"limits": {"memory": "1Gi"}}),
+        );
+        let old = pod(json!({"resources": small}));
+        for (spec, is_charged) in [
+            (json!({"resources": large}), true),
+            (json!({"resources": small, "activeDeadlineSeconds": 60}), true),
+            (json!({"resources": small, "nodeName": "node-1"}), false),
+        ] {
+            assert_eq!(may_take_more(&old, &pod(spec.clone())), is_charged, "{spec}");
+        }
+    }
 }

@@ -16,7 +16,7 @@ use trireme_store::kv::{
 
 use super::{
     Registry, Stored, at_revision, charge::add_charges, claims::add_claims, conversion::is_converted_for_store,
-    object_range, put, reviewer::Reviewer, stored::encode,
+    object_range, policy::Accounts, put, reviewer::Reviewer, stored::encode,
 };
 use crate::{
     admission::{
@@ -85,8 +85,9 @@ impl Registry {
         // Cached policies can be stale. They suffice to admit an object, because the write checks their revisions, but
         // not to refuse one.
         let mut certain = depends_on_others(decoded.object());
+        let accounts = Accounts::of(decoded.object());
         if certain {
-            context = self.policies.read(&namespace, Consistency::Linearizable).await?;
+            context = self.policies.read(&namespace, &accounts).await?;
         }
         let mut names_tried = 0;
         for attempt in 0..limits::WRITE_ATTEMPTS_MAX {
@@ -96,7 +97,7 @@ impl Registry {
                 Err(NotAdmitted {
                     decoded: Some(refused), ..
                 }) if !certain => {
-                    context = self.policies.read(&namespace, Consistency::Linearizable).await?;
+                    context = self.policies.read(&namespace, &accounts).await?;
                     (certain, decoded) = (true, refused);
                     continue;
                 }
@@ -126,7 +127,7 @@ impl Registry {
                     if let Some(as_asked) = as_asked {
                         *admitted.object_box_mut() = as_asked;
                     }
-                    context = self.policies.read(&namespace, Consistency::Linearizable).await?;
+                    context = self.policies.read(&namespace, &accounts).await?;
                     certain = true;
                     admitted
                 }
@@ -223,7 +224,8 @@ impl Registry {
             let Inserted::ContextChanged(admitted) = inserted else {
                 return Ok(inserted);
             };
-            let context = self.policies.read(&namespace, Consistency::Linearizable).await?;
+            let accounts = Accounts::of(admitted.object());
+            let context = self.policies.read(&namespace, &accounts).await?;
             let admitted = admitted.among(&context).map_err(|refused| refused.error)?;
             let definition = self.definition_unchanged(permit, info, true).await?;
             inserted = self.insert(permit, admitted, value.clone(), definition).await?;

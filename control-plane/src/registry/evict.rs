@@ -186,7 +186,8 @@ impl Registry {
         }
     }
 
-    /// Returns the current budgets that cover a pod. Their number per namespace is limited.
+    /// Returns the current budgets that cover a pod. The search ends with the chunk that has the second one, because two
+    /// already refuse the eviction.
     async fn budgets_of(&self, pod: &Pod) -> Result<Vec<Arc<dyn Object>>, ApiError> {
         let mut covering = Vec::new();
         if disruption::needs_no_budget(pod) {
@@ -209,7 +210,7 @@ impl Registry {
                     covering.push(object.clone());
                 }
             }
-            if !has_more {
+            if !has_more || covering.len() > 1 {
                 return Ok(covering);
             }
         }

@@ -18,13 +18,16 @@ use std::{
 use tokio::sync::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 use trireme_logic::{
-    admission::{PodAccount, PodSecurityPolicy, PriorityClasses, default_ingress_class_of, default_storage_class_of},
+    admission::{
+        DEFAULT_SERVICE_ACCOUNT, PodAccount, PodSecurityPolicy, PriorityClasses, default_ingress_class_of,
+        default_storage_class_of,
+    },
     kind::{KindInfo, metadata_of},
     kinds,
-    object::ObjectKey,
+    object::{Object, ObjectKey},
 };
 use trireme_proto::api::{
-    core::v1::{LimitRange, Namespace, ResourceQuota, ServiceAccount},
+    core::v1::{LimitRange, Namespace, Pod, ResourceQuota, ServiceAccount},
     networking::v1::IngressClass,
     node::v1::RuntimeClass,
     scheduling::v1::PriorityClass,
@@ -68,9 +71,33 @@ struct State {
     priority_classes: Arc<PriorityClasses>,
     storage_classes: BTreeMap<String, StorageClass>,
     ingress_classes: BTreeMap<String, IngressClass>,
-    /// By namespace, then by name.
-    service_accounts: BTreeMap<String, Arc<BTreeMap<String, PodAccount>>>,
+    /// By namespace, then by name. A change copies the map of a namespace while a request holds it, but not the accounts.
+    service_accounts: BTreeMap<String, Arc<BTreeMap<String, Arc<PodAccount>>>>,
     runtime_classes: Arc<BTreeMap<String, Arc<RuntimeClass>>>,
+}
+
+/// Service accounts that a read from the store includes. Tenants decide their number and size, so a request reads only
+/// the one that it needs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Accounts {
+    /// No account.
+    None,
+    /// The account of this name.
+    One(String),
+    /// All accounts of the namespace, in place of an incomplete cache.
+    All,
+}
+
+impl Accounts {
+    /// Returns the accounts that admission of a new object reads. The object need not have its defaults.
+    pub(super) fn of(object: &dyn Object) -> Self {
+        let Some(spec) = object.downcast_ref::<Pod>().and_then(|pod| pod.spec.as_ref()) else {
+            return Self::None;
+        };
+        let names = [spec.service_account_name.as_str(), spec.service_account.as_str()];
+        let name = names.into_iter().find(|name| !name.is_empty());
+        Self::One(name.unwrap_or(DEFAULT_SERVICE_ACCOUNT).to_owned())
+    }
 }
 
 /// Kinds in the cache.
@@ -133,7 +160,7 @@ impl PolicyCache {
         if let Some(context) = self.at_hand(namespace) {
             return Ok(context);
         }
-        self.read(namespace, Consistency::Linearizable).await
+        self.read(namespace, &Accounts::All).await
     }
 
     /// Returns the admission context of a change. It is empty, except for priority classes, of which only one may be the
@@ -148,10 +175,15 @@ impl PolicyCache {
         match (info.kind, part) {
             // A custom kind can have any name.
             _ if info.is_custom() => Ok(AdmissionContext::default()),
-            ("PriorityClass", _) => self.read("", Consistency::Linearizable).await,
-            ("PersistentVolumeClaim", Some(Subresource::None))
-            | ("Pod", Some(Subresource::Resize | Subresource::EphemeralContainers)) => {
-                self.read(namespace, Consistency::Linearizable).await
+            ("PriorityClass", _) => self.read("", &Accounts::None).await,
+            ("PersistentVolumeClaim", Some(Subresource::None)) | ("Pod", Some(Subresource::Resize)) => {
+                self.read(namespace, &Accounts::None).await
+            }
+            ("Pod", Some(Subresource::EphemeralContainers)) => {
+                let mut context = self.read(namespace, &Accounts::None).await?;
+                // The pod is not read yet. Its account is older than the pod, so the cache suffices.
+                context.service_accounts = self.context(namespace).await?.service_accounts;
+                Ok(context)
             }
             ("Pod", _) => {
                 let pod_security = match self.known_pod_security(namespace) {
@@ -213,17 +245,22 @@ impl PolicyCache {
         })
     }
 
-    /// Reads the context from the store.
-    pub(super) async fn read(&self, namespace: &str, consistency: Consistency) -> Result<AdmissionContext, ApiError> {
+    /// Reads the current context from the store.
+    pub(super) async fn read(&self, namespace: &str, accounts: &Accounts) -> Result<AdmissionContext, ApiError> {
         let mut state = State::default();
-        let mut consistency = consistency;
+        let mut consistency = Consistency::Linearizable;
         for followed in Followed::ALL {
             let range = match followed {
                 Followed::PriorityClasses => KeyRange::prefix(kinds::storage_prefix(followed.info())),
                 // Cluster-scoped kinds do not depend on these.
                 _ if namespace.is_empty() => continue,
                 Followed::Namespaces => object_range(followed.info(), &ObjectKey::new("", namespace)),
-                Followed::Quotas | Followed::LimitRanges | Followed::ServiceAccounts => {
+                Followed::ServiceAccounts => match accounts {
+                    Accounts::None => continue,
+                    Accounts::One(name) => object_range(followed.info(), &ObjectKey::new(namespace, name.as_str())),
+                    Accounts::All => KeyRange::prefix(kinds::namespace_prefix(followed.info(), namespace)),
+                },
+                Followed::Quotas | Followed::LimitRanges => {
                     KeyRange::prefix(kinds::namespace_prefix(followed.info(), namespace))
                 }
                 Followed::StorageClasses | Followed::IngressClasses | Followed::RuntimeClasses => {
@@ -434,7 +471,7 @@ impl State {
             Followed::ServiceAccounts => {
                 let accounts = Arc::make_mut(self.service_accounts.entry(key.namespace.clone()).or_default());
                 match object.and_then(|object| object.downcast_ref::<ServiceAccount>()) {
-                    Some(account) => drop(accounts.insert(key.name, PodAccount::of(account))),
+                    Some(account) => drop(accounts.insert(key.name, Arc::new(PodAccount::of(account)))),
                     None => drop(accounts.remove(&key.name)),
                 }
                 if accounts.is_empty() {

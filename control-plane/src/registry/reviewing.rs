@@ -24,6 +24,7 @@ use trireme_store::kv::Consistency;
 
 use super::{
     Registry, Stored,
+    policy::Accounts,
     reviewer::{KindName, Reviewer},
 };
 use crate::{
@@ -111,12 +112,7 @@ impl Registry {
         let known = self.policies.at_hand(namespace).and_then(|context| context.namespace);
         let found = match known {
             Some(known) => Some(known),
-            None => {
-                self.policies
-                    .read(namespace, Consistency::Linearizable)
-                    .await?
-                    .namespace
-            }
+            None => self.policies.read(namespace, &Accounts::None).await?.namespace,
         };
         Ok(found.map(|namespace| namespace.labels))
     }

@@ -72,8 +72,9 @@ fn requests_same(object: &dyn Object, old: &dyn Object) -> bool {
         return requested_size(new) == requested_size(old);
     }
     if let (Some(new), Some(old)) = (object.downcast_ref::<Pod>(), old.downcast_ref::<Pod>()) {
-        let (new, old) = (pod_totals(new), pod_totals(old));
-        return new.requests == old.requests && new.limits == old.limits;
+        // A container can grow while the totals stay the same.
+        let amounts_of = |pod: &Pod| (pod_totals(pod), pod.spec.as_ref().map(container_amounts));
+        return amounts_of(new) == amounts_of(old);
     }
     true
 }

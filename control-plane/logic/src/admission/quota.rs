@@ -13,6 +13,7 @@ use trireme_proto::{
     api::{
         core::v1::{PersistentVolumeClaim, Pod, PodAffinityTerm, PodSpec, ResourceQuota, ResourceQuotaStatus, Service},
         meta::v1::{Quantity, Time},
+        resource::v1::ResourceClaim,
     },
     quantity::Amount,
 };
@@ -25,8 +26,9 @@ use crate::{
         persistent_volume_claim::{attributes_classes, storage_class, storage_of},
         pod::{qos_class, resources::charged_totals},
     },
+    limits::DEVICES_PER_CLAIM,
     object::Object,
-    validation::quantities::amount,
+    validation::{quantities::amount, resource_names::is_huge_pages},
 };
 
 /// Kinds that can be counted by their plural name alone.
@@ -52,6 +54,9 @@ const ATTRIBUTES_CLASS: &str = "VolumeAttributesClass";
 
 /// Separator between the name of a storage class and a resource, for quotas on the claims of that class.
 const OF_STORAGE_CLASS: &str = ".storageclass.storage.k8s.io/";
+
+/// Suffix of the name of a device class, for quotas on the devices of that class.
+const OF_DEVICE_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
 
 /// Quota usage of an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -146,6 +151,9 @@ pub fn usage_of(object: &dyn Object) -> Usage {
     }
     if let Some(claim) = object.downcast_ref::<PersistentVolumeClaim>() {
         add_claim(claim, one, &mut usage);
+    }
+    if let Some(claim) = object.downcast_ref::<ResourceClaim>() {
+        add_devices(claim, &mut usage);
     }
     usage
 }
@@ -355,7 +363,7 @@ fn add_pod(pod: &Pod, usage: &mut Usage) {
     let totals = charged_totals(pod);
     for (name, amount) in totals.requests {
         usage.amounts.insert(format!("requests.{name}"), amount);
-        if matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage") {
+        if matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage") || is_huge_pages(&name) {
             usage.amounts.insert(name, amount);
         }
     }
@@ -443,6 +451,28 @@ fn add_claim(claim: &PersistentVolumeClaim, one: Amount, usage: &mut Usage) {
     usage
         .amounts
         .extend(of_class("requests.storage").map(|name| (name, size)));
+}
+
+/// Adds the most devices of each class that a claim can get.
+fn add_devices(claim: &ResourceClaim, usage: &mut Usage) {
+    let all = i64::try_from(DEVICES_PER_CLAIM).unwrap_or(i64::MAX);
+    let devices = claim.spec.as_ref().and_then(|spec| spec.devices.as_ref());
+    for request in devices.into_iter().flat_map(|devices| &devices.requests) {
+        let exact = request.exactly.iter();
+        let exact = exact.map(|one| (&one.device_class_name, &one.allocation_mode, one.count));
+        let alternatives = request.first_available.iter();
+        let alternatives = alternatives.map(|one| (&one.device_class_name, &one.allocation_mode, one.count));
+        // A request gets only one of its alternatives.
+        let mut largest: BTreeMap<&str, i64> = BTreeMap::new();
+        for (class, mode, count) in exact.chain(alternatives) {
+            let most = largest.entry(class.as_str()).or_default();
+            *most = (*most).max(if mode == "All" { all } else { count });
+        }
+        for (class, count) in largest {
+            let sum = usage.amounts.entry(format!("{class}{OF_DEVICE_CLASS}")).or_default();
+            *sum += Amount::from_units(count, trireme_proto::quantity::Format::DecimalSi);
+        }
+    }
 }
 
 /// `limits.cpu for: main,side; requests.memory for: main`

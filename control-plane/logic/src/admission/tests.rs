@@ -9,6 +9,7 @@ use trireme_proto::{
         core::v1::{ConfigMap, LimitRange, PersistentVolumeClaim, Pod, ResourceQuota, Service},
         networking::v1::{Ingress, IngressClass},
         node::v1::RuntimeClass,
+        resource::v1::ResourceClaim,
         scheduling::v1::PriorityClass,
         storage::v1::StorageClass,
     },
@@ -543,6 +544,48 @@ fn quotas_ask_for_requests() {
         error.to_string(),
         "failed quota: q: must specify limits.memory for: main; requests.cpu for: main"
     );
+}
+
+#[test]
+fn a_quota_limits_huge_pages_by_their_plain_name() {
+    let bound = quota(json!({"hugepages-2Mi": "2Mi"}), json!({"hugepages-2Mi": "0"}));
+    let spec = json!({"containers": [{"name": "main", "resources": {"requests": {"hugepages-2Mi": "4Mi"}}}]});
+    let pod: Pod = from_json(json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": spec}));
+    assert!(charge(&bound, &usage_of(&pod)).is_err());
+}
+
+#[test]
+fn a_claim_pays_for_the_most_devices_that_it_can_get() {
+    let requests = json!([
+        {"name": "a", "exactly": {"deviceClassName": "gpu", "count": 2}},
+        {"name": "b", "firstAvailable": [
+            {"name": "many", "deviceClassName": "gpu", "count": 3},
+            {"name": "one", "deviceClassName": "gpu"},
+            {"name": "all", "deviceClassName": "nic", "allocationMode": "All"},
+        ]},
+    ]);
+    let claim: ResourceClaim = from_json(json!({"metadata": {}, "spec": {"devices": {"requests": requests}}}));
+    let usage = usage_of(&claim);
+    let count = |class: &str| usage.amounts[&format!("{class}.deviceclass.resource.k8s.io/devices")].value();
+    assert_eq!((count("gpu"), count("nic")), (5, 32));
+}
+
+#[test]
+fn a_resize_with_the_same_totals_stays_within_limit_ranges() {
+    let cluster = Cluster {
+        limit_ranges: limit_range(json!([{"type": "Container", "max": {"memory": "100Mi"}}])),
+        ..Cluster::default()
+    };
+    let pod = |first: &str, second: &str| -> Pod {
+        let container = |name: &str, size: &str| json!({"name": name, "resources": {"limits": {"memory": size}}});
+        let spec = json!({"containers": [container("a", first), container("b", second)]});
+        from_json(json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": spec}))
+    };
+    let (old, new) = (pod("100Mi", "100Mi"), pod("190Mi", "10Mi"));
+    let update = request(Operation::Update, &new);
+    let refused = validate_change(&update, &new, &old, &cluster).expect_err("too large");
+    assert!(refused.message.contains("maximum memory usage"), "{refused}");
+    assert_eq!(validate_change(&update, &new, &new, &cluster), Ok(()));
 }
 
 #[test]

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use trireme_proto::api::{
-    core::v1::{ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus, Service, ServicePort, ServiceSpec},
+    core::v1::{
+        Pod, ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus, Service, ServiceAccount, ServicePort, ServiceSpec,
+    },
     meta::v1::Quantity,
 };
 
 use super::*;
+use crate::registry::policy::Accounts;
 
 fn amounts(list: &[(&str, &str)]) -> BTreeMap<String, Quantity> {
     list.iter()
@@ -188,4 +191,27 @@ async fn a_change_that_takes_up_more_is_charged_and_what_it_gives_up_is_given_ba
         }
         assert_eq!(used().await, after);
     }
+}
+
+#[tokio::test]
+async fn a_read_for_admission_has_only_the_account_of_the_pod() {
+    let harness = Harness::new().await;
+    for name in ["robot", "other"] {
+        let account = ServiceAccount {
+            metadata: mk_meta(name),
+            ..ServiceAccount::default()
+        };
+        harness.create(account).await.expect("created");
+    }
+    let pod = serde_json::json!({"spec": {"serviceAccount": "robot"}});
+    let pod: Pod = serde_json::from_value(pod).expect("a pod");
+    let accounts = Accounts::of(&pod);
+    let context = harness
+        .registry
+        .policies
+        .read("default", &accounts)
+        .await
+        .expect("read");
+    assert_eq!(context.service_accounts.keys().collect::<Vec<_>>(), ["robot"]);
+    assert_eq!(Accounts::of(&Service::default()), Accounts::None);
 }

@@ -11,7 +11,7 @@ use trireme_proto::{
     quantity::Amount,
 };
 
-use crate::{facts::pods, validation::quantities::amount};
+use crate::{facts::pods, kind::metadata_of, validation::quantities::amount};
 
 /// Amounts by resource name.
 pub type Amounts = BTreeMap<String, Amount>;
@@ -36,8 +36,9 @@ pub fn pod_totals(pod: &Pod) -> PodTotals {
 /// Computes the totals that count for quotas. While a pod is resized, each container counts with the larger of what it asks for and what
 /// it has.
 pub fn charged_totals(pod: &Pod) -> PodTotals {
-    let is_infeasible = pods::is_resize_infeasible(pod);
     let status = pods::status(pod);
+    // The node's refusal holds only for the spec that it has seen. A later resize can be feasible.
+    let is_infeasible = pods::is_resize_infeasible(pod) && status.observed_generation >= metadata_of(pod).generation;
     let statuses = status.container_statuses.iter().chain(&status.init_container_statuses);
     let reported: BTreeMap<&str, &ResourceRequirements> = statuses
         .filter_map(|status| Some((status.name.as_str(), status.resources.as_ref()?)))
@@ -153,5 +154,22 @@ mod tests {
         pod.spec.get_or_insert_default().resources = Some(cpu("1500m"));
         assert_eq!(pod_totals(&pod).requests["cpu"].milli_value(), 1_500);
         assert_eq!(charged_totals(&pod).requests["cpu"].milli_value(), 1_500);
+    }
+
+    #[test]
+    fn a_resize_after_an_infeasible_one_is_charged() {
+        for (generation, expected) in [(2, 1), (3, 8)] {
+            let pod = serde_json::json!({
+                "metadata": {"generation": generation},
+                "spec": {"containers": [{"name": "main", "resources": {"requests": {"cpu": "8"}}}]},
+                "status": {
+                    "observedGeneration": 2,
+                    "conditions": [{"type": "PodResizePending", "status": "True", "reason": "Infeasible"}],
+                    "containerStatuses": [{"name": "main", "resources": {"requests": {"cpu": "1"}}}],
+                },
+            });
+            let pod: Pod = serde_json::from_value(pod).expect("a pod");
+            assert_eq!(charged_totals(&pod).requests["cpu"].value(), expected);
+        }
     }
 }
