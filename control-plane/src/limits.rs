@@ -12,17 +12,18 @@ pub const DELETION_RESERVE_BYTES: usize = 4 << 10;
 /// Interval at which a server measures its memory.
 pub const MEMORY_CHECK_PERIOD: Duration = Duration::from_millis(250);
 
-/// Share of its memory limit, in percent, above which a server refuses growth after [`MEMORY_HIGH_CHECKS`].
-pub const MEMORY_HIGH_PERCENT: u64 = 70;
+/// Share of its memory limit, in percent, above which a server refuses growth of the largest namespaces.
+pub const MEMORY_HIGH_PERCENT: u64 = 60;
 
-/// Number of consecutive measurements above [`MEMORY_HIGH_PERCENT`] that are no longer a short peak.
-pub const MEMORY_HIGH_CHECKS: u32 = 20;
-
-/// Share of its memory limit, in percent, above which a server refuses growth at once.
+/// Share of its memory limit, in percent, from which on a server refuses growth of all namespaces.
 pub const MEMORY_CRITICAL_PERCENT: u64 = 80;
 
-/// Stored size up to which a Lease may grow while a server refuses growth, in bytes. Its holder and times vary in length.
-pub const LEASE_RENEWAL_MAX_BYTES: usize = 4 << 10;
+/// Memory that a namespace may take above [`MEMORY_HIGH_PERCENT`], in bytes for each byte that is left below
+/// [`MEMORY_CRITICAL_PERCENT`]. So one namespace takes at most two thirds of what the others leave.
+pub const NAMESPACE_BYTES_A_FREE_BYTE: u64 = 2;
+
+/// Estimated memory up to which a Lease may grow while a server refuses growth, in bytes. Its holder and times vary in length.
+pub const LEASE_RENEWAL_MAX_BYTES: usize = 8 << 10;
 
 /// Pause before data keys are read or applied again after a failure.
 pub const DATA_KEY_RETRY_PAUSE: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use trireme_store::Retention;
 
 use crate::limits::{DEFAULT_TOLERATION_SECONDS, HISTORY_AGE_MIN};
 
-/// Namespace of the ConfigMap.
+/// Namespace of the cluster's own objects, among them the ConfigMap.
 pub const NAMESPACE: &str = "kube-system";
 
 /// Name of the ConfigMap. Users have their own `cluster-settings`, often in every namespace.

@@ -6,10 +6,10 @@ use tokio::time::timeout;
 use trireme_logic::{flow_control, rbac::defaults};
 
 use super::{LoopContext, writes::carry_out};
-use crate::limits::{DEFAULT_ROLES_RETRY, PERMISSIONS_WAIT};
-
-/// Namespace of the default roles that have one.
-const NAMESPACE: &str = "kube-system";
+use crate::{
+    limits::{DEFAULT_ROLES_RETRY, PERMISSIONS_WAIT},
+    settings::NAMESPACE,
+};
 
 /// Runs while this server leads. Later changes by administrators stay until the next leader starts.
 pub(super) async fn run(context: Arc<LoopContext>) {

@@ -188,7 +188,7 @@ impl Registry {
                 return Ok(step.into_changed(&reading.stored, reading.stored.revision()));
             }
             if let Step::Put(_, value) = &step {
-                self.require_memory_for_change(permit, &reading.stored, value.len())?;
+                self.require_memory_for_change(permit, &reading.stored, value)?;
             }
             let revision = reading.stored.revision();
             match self.write(permit, step, reading.stored, &charges).await? {

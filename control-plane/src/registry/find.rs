@@ -32,6 +32,11 @@ pub trait Finder: Send + Sync {
     async fn last_pod_ranges(&self, _settings: &NetworkSettings, _revision: Revision) -> Option<BTreeSet<Claim>> {
         None
     }
+
+    /// Returns the estimated memory of a namespace's objects in bytes. The empty namespace has the cluster-scoped ones.
+    fn footprint_bytes(&self, _namespace: &str) -> usize {
+        0
+    }
 }
 
 /// Result of an index lookup.

@@ -1,4 +1,4 @@
-//! Refuses new and larger objects of users while this server is short of memory.
+//! Refuses new and larger objects of users while this server is short of memory, first in the namespaces that take the most.
 //!
 //! Every server keeps all objects in memory. One that is killed for lack of it cannot start again, and then no client can
 //! delete the objects.
@@ -7,25 +7,20 @@ use std::sync::atomic::Ordering;
 
 use trireme_logic::{kind::KindInfo, object::Object};
 
-use super::{Registry, Stored, reviewing::is_from_template};
+use super::{Registry, Stored, footprint::footprint, reviewing::is_from_template};
 use crate::{
     auth::{Permit, Role, Subresource, Verb},
     limits,
     pki::GROUP_ADMINS,
+    settings,
     status::ApiError,
 };
 
-/// Namespace in which loops still create objects, because the cluster's own pods run there.
-const SYSTEM_NAMESPACE: &str = "kube-system";
-
-/// Reason of a refusal.
-const SHORT_OF_MEMORY: &str = "the server is short of memory and stores no new or larger objects; \
-    delete objects that are not needed, or ask an administrator to give the servers more memory";
-
 impl Registry {
-    /// Starts or ends the refusals. Returns true if that is a change.
-    pub(crate) fn set_memory_short(&self, is_short: bool) -> bool {
-        self.is_memory_short.swap(is_short, Ordering::Relaxed) != is_short
+    /// Sets the footprint from which on a namespace may not grow, in bytes. `None` ends the refusals.
+    pub(crate) fn limit_footprints(&self, max_bytes: Option<u64>) {
+        self.footprint_max_bytes
+            .store(max_bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Refuses an object that a user creates, or that a loop copies from a user's template.
@@ -35,45 +30,65 @@ impl Registry {
         object: &dyn Object,
         namespace: &str,
     ) -> Result<(), ApiError> {
-        if !self.is_memory_short.load(Ordering::Relaxed) {
+        let Some(why) = self.memory_refusal(namespace) else {
             return Ok(());
-        }
+        };
         let info = object.info();
         let is_copy = is_from_template(info) || (info.group, info.plural) == ("apps", "controllerrevisions");
-        if is_user(permit) || (permit.is_system() && is_copy && namespace != SYSTEM_NAMESPACE) {
-            return Err(ApiError::forbidden_object(
-                info,
-                &object.metadata().name,
-                SHORT_OF_MEMORY,
-            ));
+        // The cluster's own pods run in the namespace of its settings.
+        if is_user(permit) || (permit.is_system() && is_copy && namespace != settings::NAMESPACE) {
+            return Err(ApiError::forbidden_object(info, &object.metadata().name, why));
         }
         Ok(())
     }
 
-    /// Refuses a change by which a user enlarges an object.
+    /// Refuses a change by which a user enlarges the footprint of an object.
     pub(super) fn require_memory_for_change(
         &self,
         permit: &Permit,
         before: &Stored,
-        new_bytes: usize,
+        new_value: &[u8],
     ) -> Result<(), ApiError> {
-        if self.is_memory_short.load(Ordering::Relaxed)
+        if let Some(why) = self.memory_refusal(&before.key().namespace)
             && is_user(permit)
             && let Some(request) = permit.request_info()
             && is_growth(
                 (request.verb(), request.subresource()),
                 before.kind(),
-                before.size_bytes(),
-                new_bytes,
+                footprint(before.ops(), before.value()),
+                footprint(before.ops(), new_value),
             )
         {
-            return Err(ApiError::forbidden_object(
-                before.kind(),
-                &before.key().name,
-                SHORT_OF_MEMORY,
-            ));
+            return Err(ApiError::forbidden_object(before.kind(), &before.key().name, why));
         }
         Ok(())
+    }
+
+    /// Returns the reason why a namespace may not grow; `None` if it may.
+    fn memory_refusal(&self, namespace: &str) -> Option<String> {
+        let max_bytes = self.footprint_max_bytes.load(Ordering::Relaxed);
+        if max_bytes == u64::MAX {
+            return None;
+        }
+        let bytes = self.finder.get().map_or(0, |finder| finder.footprint_bytes(namespace));
+        if (bytes as u64) < max_bytes {
+            return None;
+        }
+        let (place, needless) = match (max_bytes, namespace) {
+            (0, _) => ("in any namespace".to_owned(), "objects"),
+            (_, "") => (
+                "outside namespaces, where objects take too much of it".to_owned(),
+                "cluster-scoped objects",
+            ),
+            _ => (
+                format!("in namespace \"{namespace}\", which takes too much of it"),
+                "objects of this namespace",
+            ),
+        };
+        Some(format!(
+            "the server is short of memory and stores no new or larger objects {place}; \
+            delete {needless} that are not needed, or ask an administrator to give the servers more memory"
+        ))
     }
 }
 

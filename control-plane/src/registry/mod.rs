@@ -25,6 +25,7 @@ mod event;
 mod evict;
 mod existing_pods;
 mod find;
+mod footprint;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
 mod growth;
@@ -59,7 +60,7 @@ mod tests;
 
 use std::sync::{
     Arc, OnceLock,
-    atomic::{AtomicBool, Ordering},
+    atomic::{AtomicU64, Ordering},
 };
 
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -126,8 +127,8 @@ pub struct Registry {
     /// Network settings of a new cluster.
     initial_network: OnceLock<NetworkSettings>,
     offered_ranges: pod_ranges::OfferedRanges,
-    /// True while this server has too little memory for more objects.
-    is_memory_short: AtomicBool,
+    /// Footprint from which on a namespace may not grow, in bytes. `u64::MAX` while memory is not short.
+    footprint_max_bytes: AtomicU64,
     _stop_policies: DropGuard,
 }
 
@@ -152,7 +153,7 @@ impl Registry {
             offered_ranges: pod_ranges::OfferedRanges::default(),
             shared_events: Arc::default(),
             unread_watches: unread_watches::UnreadWatches::default(),
-            is_memory_short: AtomicBool::new(false),
+            footprint_max_bytes: AtomicU64::new(u64::MAX),
             _stop_policies: stop.drop_guard(),
         })
     }

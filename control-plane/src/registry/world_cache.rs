@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    sync::{Arc, LazyLock, Mutex, OnceLock, RwLock},
+    sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, RwLock},
 };
 
 use tokio::sync::{Notify, mpsc, watch};
@@ -38,7 +38,7 @@ use crate::{
     auth::Authorizer,
     environment::Environment,
     limits::{FINDER_WAIT, WORLD_RETRY_PAUSE},
-    registry::{Finder, Found, RecentChanges, Selection, Stored},
+    registry::{Finder, Found, RecentChanges, Selection, Stored, footprint::Footprints},
     status::ApiError,
 };
 
@@ -50,6 +50,7 @@ pub(crate) struct WorldCache {
     node_wakeups: Mutex<BTreeMap<String, Arc<Notify>>>,
     authorizer: Arc<Authorizer>,
     recent: OnceLock<Arc<RecentChanges>>,
+    footprints: Mutex<Footprints>,
 }
 
 impl WorldCache {
@@ -62,6 +63,7 @@ impl WorldCache {
             node_wakeups: Mutex::default(),
             authorizer: Arc::default(),
             recent: OnceLock::new(),
+            footprints: Mutex::default(),
         })
     }
 
@@ -74,6 +76,17 @@ impl WorldCache {
     pub(crate) fn recent_changes(&self, environment: &Environment) -> Arc<RecentChanges> {
         let start = || Arc::new(RecentChanges::new(environment.clone()));
         self.recent.get_or_init(start).clone()
+    }
+
+    /// Returns the namespace whose objects take the most memory, and an estimate of it in bytes.
+    pub(crate) fn largest_footprint(&self) -> Option<(String, usize)> {
+        self.footprints().largest()
+    }
+
+    fn footprints(&self) -> MutexGuard<'_, Footprints> {
+        self.footprints
+            .lock()
+            .expect("no code panics while it holds the footprints")
     }
 
     /// Computes a value from the world.
@@ -169,7 +182,8 @@ impl WorldCache {
 
     async fn list_and_watch(&self, kv: &dyn Kv) -> Result<Infallible, KvError> {
         let range = KeyRange::prefix(kinds::REGISTRY_PREFIX);
-        let (listed, revision) = list_all(kv, &range).await?;
+        let (listed, footprints, revision) = list_all(kv, &range).await?;
+        *self.footprints() = footprints;
         self.replace_all(listed, revision);
         let mut watcher = kv
             .watch(WatchRequest {
@@ -179,6 +193,9 @@ impl WorldCache {
             .await?;
         loop {
             let batch = watcher.next().await?;
+            for event in &batch.events {
+                self.footprints().note(event);
+            }
             let mut changes = Vec::with_capacity(batch.events.len());
             let (before, after) = {
                 let mut world = self.world.write().expect("no code panics while it holds the world");
@@ -359,6 +376,10 @@ impl Finder for WorldCache {
         self.shows_soon(revision).await?;
         Some(self.read(|world| claims::last_pod_ranges(world, settings)))
     }
+
+    fn footprint_bytes(&self, namespace: &str) -> usize {
+        self.footprints().of(namespace)
+    }
 }
 
 /// Returns the nodes whose pods use a changed claim or volume, and those that must remove a volume.
@@ -412,7 +433,8 @@ fn nodes_of_configuration(world: &World, changes: &[Arc<Change>]) -> BTreeSet<St
     nodes
 }
 
-async fn list_all(kv: &dyn Kv, range: &KeyRange) -> Result<(Vec<Mutation>, Revision), KvError> {
+async fn list_all(kv: &dyn Kv, range: &KeyRange) -> Result<(Vec<Mutation>, Footprints, Revision), KvError> {
+    let mut footprints = Footprints::default();
     let mut listed = Vec::new();
     let mut kinds = Catalogue::default();
     // Objects whose definition may come later.
@@ -420,6 +442,7 @@ async fn list_all(kv: &dyn Kv, range: &KeyRange) -> Result<(Vec<Mutation>, Revis
     let mut pages = RangePages::new(kv, range.clone(), Consistency::Serializable);
     while let Some(page) = pages.next().await? {
         for kv in page {
+            footprints.add(&kv);
             match observed(&kv, &kinds) {
                 Some(mutation) => {
                     if let Mutation::Put(object) = &mutation
@@ -434,7 +457,7 @@ async fn list_all(kv: &dyn Kv, range: &KeyRange) -> Result<(Vec<Mutation>, Revis
         }
     }
     listed.extend(unknown.iter().filter_map(|kv| observed(kv, &kinds)));
-    Ok((listed, pages.revision()))
+    Ok((listed, footprints, pages.revision()))
 }
 
 /// Converts a stored value to a change of the world. An object that cannot be decoded still exists: a later version of

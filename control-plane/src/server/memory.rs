@@ -1,10 +1,10 @@
-//! Measures the memory of this server, and tells the registry when it is short.
+//! Measures the memory of this server, and tells the registry how much of it one namespace may take.
 
 use std::{convert::Infallible, fs, path::Path, sync::Arc};
 
 use crate::{
-    limits::{MEMORY_CHECK_PERIOD, MEMORY_CRITICAL_PERCENT, MEMORY_HIGH_CHECKS, MEMORY_HIGH_PERCENT},
-    registry::Registry,
+    limits::{MEMORY_CHECK_PERIOD, MEMORY_CRITICAL_PERCENT, MEMORY_HIGH_PERCENT, NAMESPACE_BYTES_A_FREE_BYTE},
+    registry::{Registry, world_cache::WorldCache},
 };
 
 /// Memory of this process.
@@ -16,51 +16,55 @@ struct Memory {
     limit_bytes: u64,
 }
 
-/// Tells a shortage from a short peak. No I/O, no clock.
-#[derive(Debug, Default)]
-struct Shortage {
-    /// Number of consecutive measurements above [`MEMORY_HIGH_PERCENT`].
-    high_checks: u32,
-}
-
-impl Shortage {
-    /// Records a measurement. Returns true if memory is short.
-    fn note(&mut self, memory: Memory) -> bool {
-        let is_above = |percent: u64| memory.used_bytes > memory.limit_bytes / 100 * percent;
-        self.high_checks = if is_above(MEMORY_CRITICAL_PERCENT) {
-            MEMORY_HIGH_CHECKS
-        } else if is_above(MEMORY_HIGH_PERCENT) {
-            self.high_checks.saturating_add(1)
-        } else {
-            0
-        };
-        self.high_checks >= MEMORY_HIGH_CHECKS
+impl Memory {
+    /// Returns the footprint from which on a namespace may not grow, in bytes; `None` if memory is not short.
+    ///
+    /// The limit falls as the memory fills. So a growing namespace meets it while memory is left for the smaller ones, even if
+    /// its footprint is estimated too low. The rule is that of Choudhury and Hahne for shared buffers ("dynamic thresholds").
+    fn footprint_max_bytes(self) -> Option<u64> {
+        let level = |percent: u64| self.limit_bytes / 100 * percent;
+        let free_bytes = level(MEMORY_CRITICAL_PERCENT).saturating_sub(self.used_bytes);
+        (self.used_bytes > level(MEMORY_HIGH_PERCENT)).then(|| free_bytes.saturating_mul(NAMESPACE_BYTES_A_FREE_BYTE))
     }
 }
 
 /// Measures for as long as the server runs. The limit can change meanwhile.
-pub(super) async fn watch(registry: Arc<Registry>) -> Infallible {
-    let mut shortage = Shortage::default();
+pub(super) async fn watch(registry: Arc<Registry>, world: Arc<WorldCache>) -> Infallible {
+    let mut logged = None;
     loop {
         // These files are not on a disk, so reading them does not block.
         if let Some(memory) = measure(|path| fs::read_to_string(path).ok()) {
-            let is_short = shortage.note(memory);
-            let Memory {
-                used_bytes,
-                limit_bytes,
-            } = memory;
-            match (registry.set_memory_short(is_short), is_short) {
-                (true, true) => tracing::warn!(
-                    used_bytes,
-                    limit_bytes,
-                    "memory is short; refusing new and larger objects of users"
-                ),
-                (true, false) => tracing::info!(used_bytes, limit_bytes, "memory is no longer short"),
-                (false, _) => {}
+            let max_bytes = memory.footprint_max_bytes();
+            registry.limit_footprints(max_bytes);
+            let refuses_all = max_bytes.map(|bytes| bytes == 0);
+            if refuses_all != logged {
+                logged = refuses_all;
+                log_change(memory, refuses_all, &world);
             }
         }
         tokio::time::sleep(MEMORY_CHECK_PERIOD).await;
     }
+}
+
+/// Logs a new level of shortage. `refuses_all` is `None` if there is no shortage.
+fn log_change(memory: Memory, refuses_all: Option<bool>, world: &WorldCache) {
+    let Memory {
+        used_bytes,
+        limit_bytes,
+    } = memory;
+    let Some(refuses_all) = refuses_all else {
+        tracing::info!(used_bytes, limit_bytes, "memory is no longer short");
+        return;
+    };
+    let (largest_namespace, its_bytes) = world.largest_footprint().unwrap_or_default();
+    let refused = if refuses_all { "all" } else { "the largest" };
+    tracing::warn!(
+        used_bytes,
+        limit_bytes,
+        ?largest_namespace,
+        its_bytes,
+        "memory is short; refusing new and larger objects of users in {refused} namespaces"
+    );
 }
 
 /// Reads the memory from the kernel's files; `None` if the use or all limits are unknown.
@@ -97,26 +101,34 @@ fn measure(read: impl Fn(&Path) -> Option<String>) -> Option<Memory> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn memory_is_short_if_it_stays_high_or_is_nearly_gone() {
-        let mut shortage = Shortage::default();
-        let mut note = |used_bytes| {
-            shortage.note(Memory {
-                used_bytes,
-                limit_bytes: 100,
-            })
+    /// Returns the largest footprint at a use of memory. Both are in percent of the limit.
+    fn footprint_max(used_bytes: u64) -> Option<u64> {
+        let memory = Memory {
+            used_bytes,
+            limit_bytes: 100,
         };
-        for _ in 0..2 {
-            assert!(!note(MEMORY_HIGH_PERCENT));
-            for _ in 1..MEMORY_HIGH_CHECKS {
-                assert!(!note(MEMORY_CRITICAL_PERCENT), "a short peak");
-            }
+        memory.footprint_max_bytes()
+    }
+
+    #[test]
+    fn footprints_have_a_limit_only_while_memory_is_short() {
+        assert_eq!(footprint_max(MEMORY_HIGH_PERCENT), None);
+        assert_eq!(
+            footprint_max(MEMORY_CRITICAL_PERCENT - 1),
+            Some(NAMESPACE_BYTES_A_FREE_BYTE)
+        );
+        assert_eq!(footprint_max(MEMORY_CRITICAL_PERCENT), Some(0));
+        assert_eq!(footprint_max(101), Some(0));
+    }
+
+    #[test]
+    fn a_growing_namespace_stops_while_smaller_ones_have_room() {
+        // Use by others, factor by which the estimate is too low, and the use at which the namespace is refused.
+        for (others, error, expected) in [(10_u64, 1_u64, 61), (10, 4, 73), (40, 1, 67), (60, 1, 74)] {
+            let is_refused = |used: &u64| footprint_max(*used).is_some_and(|max| (used - others) / error >= max);
+            assert_eq!((others..100).find(is_refused), Some(expected));
+            assert!(footprint_max(expected) > Some(10));
         }
-        assert!(note(MEMORY_HIGH_PERCENT + 1));
-        assert!(!note(MEMORY_HIGH_PERCENT));
-        assert!(note(MEMORY_CRITICAL_PERCENT + 1));
-        assert!(note(MEMORY_HIGH_PERCENT + 1));
-        assert!(!note(MEMORY_HIGH_PERCENT));
     }
 
     #[test]

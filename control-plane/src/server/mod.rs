@@ -616,7 +616,7 @@ impl Server {
             controllers,
         };
         tasks.spawn(async move { match follower.run().await {} });
-        let measuring = memory::watch(self.registry.clone());
+        let measuring = memory::watch(self.registry.clone(), self.world.clone());
         tasks.spawn(async move { match measuring.await {} });
         let (audit, policies) = (self.audit.clone(), config.audit_policy.clone());
         tasks.spawn(async move {

@@ -1,0 +1,191 @@
+//! Estimates the memory that the objects of each namespace take on a server. No I/O, no clock.
+//!
+//! The stored size alone says little: a subject of a RoleBinding has 25 bytes in the store, and ten times as many in memory.
+//! So the estimate also counts messages, values and maps. Old versions do not count, because their caches have fixed sizes.
+
+use std::collections::BTreeMap;
+
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use trireme_logic::{kinds, object::KindOps};
+use trireme_proto::schema::{self, JsonForm, MessageSchema, Shape};
+use trireme_store::kv::{Event, EventKind, KeyValue};
+
+/// Memory for the keys and index entries of an object, in bytes.
+const OBJECT_BYTES: usize = 1 << 10;
+/// Memory for each field that a decoded message has room for, in bytes.
+const FIELD_BYTES: usize = 24;
+/// Memory for a value that is present, beside its content, in bytes.
+const VALUE_BYTES: usize = 32;
+/// Memory for a map that is not empty, in bytes.
+const MAP_BYTES: usize = 512;
+/// Memory for an entry of a map and for its index entry, in bytes.
+const MAP_ENTRY_BYTES: usize = 128;
+/// Maximum inspected nesting of messages.
+const DEPTH_MAX: usize = 32;
+
+/// Estimated memory of the stored objects by namespace, in bytes. Cluster-scoped objects have the empty namespace.
+#[derive(Debug, Default)]
+pub(super) struct Footprints(BTreeMap<String, usize>);
+
+impl Footprints {
+    /// Returns the footprint of a namespace.
+    pub(super) fn of(&self, namespace: &str) -> usize {
+        self.0.get(namespace).copied().unwrap_or_default()
+    }
+
+    /// Returns the namespace with the largest footprint.
+    pub(super) fn largest(&self) -> Option<(String, usize)> {
+        let (namespace, bytes) = self.0.iter().max_by_key(|(_, bytes)| **bytes)?;
+        Some((namespace.clone(), *bytes))
+    }
+
+    /// Counts a stored object.
+    pub(super) fn add(&mut self, object: &KeyValue) {
+        self.replace(&object.key, None, Some(object));
+    }
+
+    /// Counts a change of a stored object.
+    pub(super) fn note(&mut self, event: &Event) {
+        let new = matches!(event.kind, EventKind::Put).then_some(&event.kv);
+        self.replace(&event.kv.key, event.prev_kv.as_ref(), new);
+    }
+
+    /// Uses only key and values, so that an object subtracts what it has added, even if its definition changes meanwhile.
+    fn replace(&mut self, key: &[u8], old: Option<&KeyValue>, new: Option<&KeyValue>) {
+        let Ok(key) = std::str::from_utf8(key) else { return };
+        let Some(namespace) = namespace_in(key) else { return };
+        let schema = schema_of(kinds::parse_storage_key(key).map(|(ops, _)| ops));
+        let [old, new] = [old, new].map(|version| version.map_or(0, |kv| estimate(schema, &kv.value)));
+        match (self.of(namespace) + new).saturating_sub(old) {
+            0 => self.0.remove(namespace),
+            bytes => self.0.insert(namespace.to_owned(), bytes),
+        };
+    }
+}
+
+/// Returns the estimated memory of one stored object, in bytes.
+pub(super) fn footprint(ops: &'static dyn KindOps, value: &[u8]) -> usize {
+    estimate(schema_of(Some(ops)), value)
+}
+
+/// Returns the namespace in a storage key, which has group, plural, perhaps a namespace, and name.
+fn namespace_in(key: &str) -> Option<&str> {
+    let rest = key.strip_prefix(kinds::REGISTRY_PREFIX)?.splitn(3, '/').nth(2)?;
+    Some(rest.split_once('/').map_or("", |(namespace, _)| namespace))
+}
+
+/// Returns the message type of a kind's stored objects. Of a custom object, a server keeps only the metadata decoded.
+fn schema_of(ops: Option<&'static dyn KindOps>) -> Option<&'static MessageSchema> {
+    ops.and_then(|ops| ops.stored().schema())
+        .or_else(|| schema::message("kubernetes.meta.v1.PartialObjectMetadata"))
+}
+
+fn estimate(schema: Option<&MessageSchema>, value: &[u8]) -> usize {
+    OBJECT_BYTES + value.len() + schema.map_or(0, |schema| structure_bytes(schema, value, DEPTH_MAX))
+}
+
+/// Returns the memory that a decoded message takes beside its content.
+fn structure_bytes(schema: &MessageSchema, mut encoded: &[u8], depth: usize) -> usize {
+    let mut bytes = schema.fields.len() * FIELD_BYTES;
+    let mut previous = 0;
+    while let Some((number, content)) = take_field(&mut encoded) {
+        bytes += VALUE_BYTES;
+        let is_first = std::mem::replace(&mut previous, number) != number;
+        let Some(field) = schema.fields.iter().find(|field| field.number == number) else {
+            continue;
+        };
+        if field.shape == Shape::Map {
+            bytes += MAP_ENTRY_BYTES + if is_first { MAP_BYTES } else { 0 };
+        } else if let Some(inner) = field.message()
+            && inner.form == JsonForm::Object
+            && depth > 0
+        {
+            bytes += structure_bytes(inner, content, depth - 1);
+        }
+    }
+    bytes
+}
+
+/// Takes the first field of a message. Returns its number, and its content if it has a length. `None` at invalid bytes.
+fn take_field<'a>(encoded: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
+    if encoded.is_empty() {
+        return None;
+    }
+    let (number, wire_type) = decode_key(encoded).ok()?;
+    let length = if wire_type == WireType::LengthDelimited {
+        usize::try_from(decode_varint(encoded).ok()?).ok()?
+    } else {
+        skip_field(wire_type, number, encoded, DecodeContext::default()).ok()?;
+        0
+    };
+    let (content, rest) = encoded.split_at_checked(length)?;
+    *encoded = rest;
+    Some((number, content))
+}
+
+#[cfg(test)]
+mod tests {
+    use trireme_logic::{object::Object, testing::mk_meta};
+    use trireme_proto::api::{
+        core::v1::ConfigMap,
+        rbac::v1::{RoleBinding, Subject},
+    };
+
+    use super::*;
+
+    fn stored(key: &str, object: &dyn Object) -> KeyValue {
+        KeyValue {
+            key: format!("{}{key}", kinds::REGISTRY_PREFIX).into(),
+            value: object.to_protobuf(),
+            create_revision: 1,
+            mod_revision: 1,
+            version: 1,
+            lease: 0,
+        }
+    }
+
+    fn with_labels(count: usize) -> ConfigMap {
+        let mut meta = mk_meta("shop", "a");
+        meta.labels = (0..count).map(|n| (n.to_string(), String::new())).collect();
+        ConfigMap {
+            metadata: Some(meta),
+            ..ConfigMap::default()
+        }
+    }
+
+    #[test]
+    fn small_parts_count_with_their_decoded_size() {
+        let binding = RoleBinding {
+            subjects: vec![Subject::default(); 1_000],
+            ..RoleBinding::default()
+        };
+        assert!(footprint(Object::ops(&binding), &binding.to_protobuf()) > 1_000 * size_of::<Subject>());
+
+        let mut footprints = Footprints::default();
+        footprints.add(&stored("example.com/widgets/shop/a", &with_labels(1_000)));
+        assert!(footprints.of("shop") > 1_000 * MAP_ENTRY_BYTES, "a custom object");
+    }
+
+    #[test]
+    fn a_footprint_follows_creates_updates_and_deletes() {
+        let mut footprints = Footprints::default();
+        for (key, namespace) in [("example.com/widgets/shop/a", "shop"), ("example.com/globals/a", "")] {
+            let (small, large) = (stored(key, &with_labels(0)), stored(key, &with_labels(9)));
+            footprints.add(&small);
+            let before = footprints.of(namespace);
+            assert_eq!(footprints.largest(), Some((namespace.to_owned(), before)));
+            let mut note = |kind, old: &KeyValue, new: &KeyValue| {
+                footprints.note(&Event {
+                    kind,
+                    kv: new.clone(),
+                    prev_kv: Some(old.clone()),
+                });
+                footprints.of(namespace)
+            };
+            assert_eq!(note(EventKind::Put, &small, &small), before);
+            assert!(note(EventKind::Put, &small, &large) > before);
+            assert_eq!(note(EventKind::Delete, &large, &large), 0);
+            assert_eq!(footprints.largest(), None);
+        }
+    }
+}
