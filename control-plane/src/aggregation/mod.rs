@@ -27,7 +27,7 @@ pub(crate) use self::exchange::exchange;
 use crate::{
     environment::Environment,
     limits::{AGGREGATED_ANSWER_MAX_BYTES, AGGREGATED_ANSWER_TIMEOUT, AGGREGATED_CONNECT_TIMEOUT},
-    pki::{Authorities, aggregated_client_config, failure_of_tls},
+    pki::{Authorities, LenientClose, aggregated_client_config, failure_of_tls},
     webhooks::{ServiceConnector, Transport},
 };
 
@@ -66,7 +66,7 @@ impl AggregatedServers {
         headers::name_user(request.headers_mut(), user)?;
         let connected = tokio::time::timeout(AGGREGATED_CONNECT_TIMEOUT, self.connect(api)).await;
         let connection = connected.unwrap_or_else(|_| Err("the connection was not open in time".to_owned()))?;
-        exchange(connection, request).await
+        exchange(LenientClose(connection), request).await
     }
 
     /// Asks a question to which the server must have the answer at hand. Returns the status code and the body.

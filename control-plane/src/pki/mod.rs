@@ -11,6 +11,7 @@ mod holder;
 mod issued;
 mod key_set;
 mod kubeconfig;
+mod lenient_close;
 mod profile;
 pub(crate) mod remote;
 mod requested;
@@ -29,6 +30,7 @@ pub use holder::{CertificateDetails, details_of, details_of_pem};
 pub(crate) use holder::{expiry_of, installation_of, issuer_of, subject_of, validity_of};
 pub use issued::{IssuedCertificate, IssuedCertificates};
 pub use kubeconfig::admin_kubeconfig;
+pub(crate) use lenient_close::LenientClose;
 pub use profile::{
     GROUP_ADMINS, GROUP_NODES, GROUP_SERVERS, Profile, Subject, TLS_SERVER_NAME, installation_id, server_tls_name,
 };

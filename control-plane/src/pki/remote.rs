@@ -13,6 +13,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
+use super::LenientClose;
 use crate::limits::REMOTE_RESPONSE_MAX_BYTES;
 
 /// Failure of a request.
@@ -85,7 +86,7 @@ pub(crate) async fn exchange(
     let tls = tls.ok_or_else(|| unreachable(&"TLS is not configured"))?;
     let name = ServerName::try_from(name.unwrap_or(host).to_owned()).map_err(|error| unreachable(&error))?;
     let stream = tls.connect(name, stream).await.map_err(|error| unreachable(&error))?;
-    exchange_on(stream, request, bytes_max).await
+    exchange_on(LenientClose(stream), request, bytes_max).await
 }
 
 async fn exchange_on(

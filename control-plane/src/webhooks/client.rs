@@ -31,7 +31,7 @@ use super::{
 };
 use crate::{
     limits::{WEBHOOK_RESPONSE_MAX_BYTES, WEBHOOK_TARGETS_MAX, WEBHOOK_TEXT_MAX_BYTES},
-    pki::failure_of_tls,
+    pki::{LenientClose, failure_of_tls},
     status::ApiError,
 };
 
@@ -156,7 +156,7 @@ impl WebhookClient {
         };
         let stream = target.tls.connect(target.server_name.clone(), stream).await;
         let stream = stream.map_err(|error: io::Error| failure_of_tls(&error))?;
-        let (sender, connection) = http1::handshake(TokioIo::new(stream))
+        let (sender, connection) = http1::handshake(TokioIo::new(LenientClose(stream)))
             .await
             .map_err(|error| with_cause(&error))?;
         // It ends with the sender.
@@ -173,13 +173,8 @@ impl std::fmt::Debug for WebhookClient {
 
 /// Returns the error with its cause, which says what happened on the connection. `EOF` means that it ended, as in Kubernetes.
 fn with_cause(error: &hyper::Error) -> String {
-    let is_end = |cause: &(dyn std::error::Error + 'static)| {
-        let cause = cause.downcast_ref::<io::Error>();
-        cause.is_some_and(|cause| cause.kind() == io::ErrorKind::UnexpectedEof)
-    };
     match std::error::Error::source(error) {
         None if error.is_incomplete_message() => "EOF".to_owned(),
-        Some(cause) if is_end(cause) => "EOF".to_owned(),
         Some(cause) => format!("{error}: {cause}"),
         None => error.to_string(),
     }
