@@ -73,6 +73,9 @@ pub const QUERY_PARAMETERS_MAX: usize = 1_024;
 /// Maximum number of media types in an `Accept` header. Further ones are ignored.
 pub const ACCEPT_CLAUSES_MAX: usize = 32;
 
+/// Size up to which a YAML body without aliases is converted on a worker thread, in bytes.
+pub const YAML_QUICK_BYTES: usize = 4 << 10;
+
 /// Maximum number of aliases, and of anchors, in one YAML document.
 pub const YAML_ALIASES_MAX: usize = 1_000;
 
@@ -174,6 +177,8 @@ pub const BOOKMARK_PERIOD: Duration = Duration::from_secs(2);
 
 /// Time limit for this server's replica to reach a requested revision.
 pub const REVISION_WAIT: Duration = Duration::from_secs(3);
+/// Maximum number of reads of one user, node or namespace's accounts that wait for such a revision. Further ones fail at once.
+pub const REVISION_WAITS_MAX: usize = 64;
 
 /// Longest grace period of a deletion, in seconds: one year.
 pub const GRACE_PERIOD_MAX_SECONDS: i64 = 366 * 24 * 3_600;
@@ -499,6 +504,12 @@ pub const WATCH_BYTES: usize = 16 << 10;
 /// Estimated memory of a parsed selector for each byte of its text.
 pub const SELECTOR_BYTES_A_BYTE: usize = 32;
 
+/// Size that is counted for a request of a user or a node with a body, besides its headers, in bytes.
+pub const OPEN_REQUEST_BYTES: usize = 16 << 10;
+
+/// Estimated memory of headers and path, in bytes for each of their bytes. They keep the buffer that they arrived in.
+pub const HEAD_BYTES_A_BYTE: usize = 2;
+
 /// Size that is counted for a request without credentials before its body, in bytes. Its headers can be as large.
 pub const STRANGER_HEAD_BYTES: usize = 64 << 10;
 
@@ -633,8 +644,8 @@ pub const LISTENING_GAP: Duration = Duration::from_secs(5);
 /// Delay of an assignment message, so that pods that are bound together share one.
 pub const ASSIGNMENTS_DEBOUNCE: Duration = Duration::from_millis(20);
 
-/// Maximum number of open calls of one node for its session, its assignments and the network state. An agent needs three, and more
-/// while the server has not noticed that its earlier connections are lost.
+/// Maximum number of open calls of one node for its session, assignments, network state, status reports and programs. An agent needs
+/// about four, and more while the server has not noticed that its earlier connections are lost.
 pub const NODE_CALLS_MAX: usize = 32;
 /// Maximum number of commands that wait for an agent.
 pub const SESSION_COMMANDS_IN_FLIGHT: usize = 64;

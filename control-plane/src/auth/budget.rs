@@ -1,7 +1,7 @@
 //! Counts what callers hold on this server, so that one caller cannot use up a limit for all (invariant I9).
 
 use std::{
-    hash::{BuildHasher, Hash, RandomState},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, RandomState},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -10,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use trireme_logic::account_tokens::account_of_user;
+use trireme_store::flow_control::Flow;
 
 use super::{Identity, Role};
 use crate::limits::CALLER_COUNTERS;
@@ -22,6 +23,18 @@ pub(crate) fn tenant_of(user: &str, is_admin: bool) -> String {
     match account_of_user(user) {
         Some((namespace, _)) if !is_admin => format!("system:serviceaccounts:{namespace}"),
         _ => user.to_owned(),
+    }
+}
+
+impl Identity {
+    /// Returns the flow of work that has no permit yet. A tenant has one, however many connections it opens.
+    pub(crate) fn tenant_flow(&self) -> Flow {
+        match self.role() {
+            Role::Admin | Role::Server | Role::System => self.flow(),
+            Role::Node | Role::User | Role::Anonymous => {
+                Flow(BuildHasherDefault::<DefaultHasher>::default().hash_one(tenant_of(self.user(), false)))
+            }
+        }
     }
 }
 
@@ -169,6 +182,16 @@ mod tests {
             drop(held);
             assert!(budgets.of_tenant(identity).slot_of(2).is_some());
         }
+    }
+
+    #[test]
+    fn the_flow_of_a_tenant_depends_on_its_name() {
+        let flow = |name: &str| {
+            let peer = Peer::for_tests(Some(Subject::Node(name.into())));
+            peer.identity().expect("known").tenant_flow().0
+        };
+        assert_eq!(flow("a"), flow("a"));
+        assert_ne!(flow("a"), flow("b"));
     }
 
     #[test]

@@ -22,9 +22,10 @@ use trireme_proto::v1::{
 use crate::{
     auth::{Budget, Slot},
     limits::{
-        LOG_FRAMES_IN_FLIGHT, NODE_CALLS_MAX, PROGRAM_FAILURE_MAX_BYTES, PROGRAM_NAME_MAX_BYTES,
+        BODY_RETRY, LOG_FRAMES_IN_FLIGHT, NODE_CALLS_MAX, PROGRAM_FAILURE_MAX_BYTES, PROGRAM_NAME_MAX_BYTES,
         STREAM_FRAMES_IN_FLIGHT,
     },
+    status::ApiError,
 };
 
 /// A chunk of a log, or the reason why the log cannot be read.
@@ -88,11 +89,15 @@ impl State {
 }
 
 impl NodeSessions {
-    /// Counts a lasting call of a node. Returns `None` if the node has too many.
-    pub(crate) fn admit_call(&self, node: &str) -> Option<Slot> {
+    /// Counts a call of a node that holds memory or seats for long.
+    pub(crate) fn admit_call(&self, node: &str) -> Result<Slot, ApiError> {
         let mut state = self.lock();
         let calls = state.calls.entry(node.to_owned());
-        calls.or_insert_with(|| Budget::new(NODE_CALLS_MAX)).slot()
+        let slot = calls.or_insert_with(|| Budget::new(NODE_CALLS_MAX)).slot();
+        slot.ok_or_else(|| {
+            let message = format!("too many requests: node {node:?} has {NODE_CALLS_MAX} open calls; close some");
+            ApiError::too_many_requests(message, BODY_RETRY)
+        })
     }
 
     /// Adds a session. Older ones of the same node get no commands while it is open. `certificate` has the expiry of the agent's
@@ -259,9 +264,9 @@ mod tests {
         let sessions = NodeSessions::default();
         let mut open: Vec<Slot> = (0..NODE_CALLS_MAX).map(|_| sessions.admit_call("a").unwrap()).collect();
         sessions.close("a", 0);
-        assert!(sessions.admit_call("a").is_none());
-        assert!(sessions.admit_call("b").is_some());
+        assert!(sessions.admit_call("a").is_err());
+        assert!(sessions.admit_call("b").is_ok());
         open.truncate(1);
-        assert!(sessions.admit_call("a").is_some());
+        assert!(sessions.admit_call("a").is_ok());
     }
 }

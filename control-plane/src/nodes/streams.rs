@@ -1,12 +1,11 @@
 //! The server's end of a stream into a pod.
 
 use futures::{StreamExt, stream, stream::BoxStream};
-use prost::Message as _;
 use tokio::sync::mpsc;
 use tonic::Status;
 use trireme_proto::v1::{StreamData, StreamFrame, StreamOutcome, stream_frame::Frame};
 
-use crate::{auth::PermissionEnd, limits::STREAM_FRAME_MAX_BYTES};
+use crate::auth::PermissionEnd;
 
 /// A stream into a pod: a command, an attached container, or a connection to a port. Dropping it ends the command or the
 /// connection.
@@ -31,9 +30,6 @@ impl NodeStream {
             async move {
                 let mut frames = frames?;
                 let frame = match frames.next().await {
-                    Some(Ok(frame)) if frame.encoded_len() > STREAM_FRAME_MAX_BYTES => {
-                        lost(&node, "the node sent too large a frame")
-                    }
                     Some(Ok(StreamFrame { frame: Some(frame) })) => frame,
                     // A newer agent may send unknown frames. An empty one does no harm.
                     Some(Ok(StreamFrame { frame: None })) => Frame::Data(StreamData::default()),
@@ -109,12 +105,7 @@ mod tests {
     async fn a_stream_always_ends_with_an_outcome() {
         let whole = vec![Ok(framed(data("a"))), Ok(framed(outcome(3))), Ok(framed(data("b")))];
         assert_eq!(received(whole).await, [data("a"), outcome(3)]);
-        let large = Frame::Data(StreamData {
-            data: vec![0; STREAM_FRAME_MAX_BYTES].into(),
-            ..StreamData::default()
-        });
         for (end, why) in [
-            (Some(Ok(framed(large))), "too large"),
             (Some(Err(Status::unavailable("it restarts"))), "it restarts"),
             (None, "ended the stream"),
         ] {

@@ -14,7 +14,11 @@ use tokio::{
 };
 use trireme_store::flow_control::Flow;
 
-use crate::{auth::Permit, limits, status::ApiError};
+use crate::{
+    auth::{Identity, Permit},
+    limits,
+    status::ApiError,
+};
 
 static PROCESSORS: LazyLock<Processors> =
     LazyLock::new(|| Processors::new(available_parallelism().map_or(1, NonZero::get)));
@@ -53,6 +57,14 @@ pub(crate) struct Effort {
 }
 
 impl Effort {
+    /// Returns the effort of decoding a caller's body.
+    pub(crate) fn of_caller(identity: &Identity) -> Self {
+        Self {
+            flow: identity.tenant_flow(),
+            is_slow: false,
+        }
+    }
+
     /// Returns the effort of JSON or protobuf for a request.
     pub(crate) fn of(permit: &Permit) -> Self {
         Self {
@@ -107,7 +119,7 @@ pub(super) async fn note_changed(object_bytes: usize) {
     }
 }
 
-/// Encodes an object of this stored size.
+/// Encodes an object of this stored size, or decodes a body of this size.
 ///
 /// # Errors
 /// Those of `work`.

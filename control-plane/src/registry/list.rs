@@ -18,10 +18,10 @@ use super::{
     continue_token::ContinueToken,
     list_admission::{ListAdmission, bulk},
     object_range,
-    read::Progress,
+    read::{Progress, REVISION_WAITS},
 };
 use crate::{
-    auth::{Permit, Subresource, Verb},
+    auth::{Budget, Permit, Subresource, Verb},
     limits,
     status::{ApiError, Reason},
 };
@@ -54,6 +54,8 @@ pub struct ObjectList {
     taken_bytes: usize,
     /// Required freshness of the first read.
     freshness: Consistency,
+    /// Counts the caller's reads that wait for a revision.
+    waits: Arc<Budget>,
     /// Slices that use memory while the next one is read.
     kept: RetainedSlices,
     /// Size of these slices in bytes.
@@ -134,6 +136,7 @@ impl Registry {
             taken: 0,
             taken_bytes: 0,
             freshness: request.from.consistency(),
+            waits: REVISION_WAITS.of_tenant(permit.identity()),
             kept,
             held_bytes: 0,
             newest_bytes: 0,
@@ -176,6 +179,10 @@ impl ObjectList {
             0 => limits::LIST_CHUNK_ITEMS,
             limit => (limit - self.taken).min(limits::LIST_CHUNK_ITEMS),
         };
+        let revision = match (self.progress.revision(), self.freshness) {
+            (0, Consistency::AtLeast(revision)) | (revision, _) => revision,
+        };
+        self.registry.await_revision(&self.waits, revision).await?;
         let seat = self.admission.next().await?;
         let found = self.find().await?;
         let (registry, progress, selection) = (&self.registry, &mut self.progress, &self.selection);
@@ -272,6 +279,7 @@ impl ObjectList {
             taken: self.taken,
             taken_bytes: self.taken_bytes,
             freshness: self.freshness,
+            waits: Arc::clone(&self.waits),
             kept: self.kept,
             held_bytes: 0,
             newest_bytes: 0,

@@ -77,7 +77,7 @@ impl Registry {
         identity: &Identity,
         bytes: usize,
     ) -> Result<Option<ResponseReservation>, ApiError> {
-        let (level, flow) = (PriorityLevel::Users, identity.flow());
+        let (level, flow) = (PriorityLevel::Users, identity.tenant_flow());
         self.room_for(Requester { level, flow }, bytes)
     }
 

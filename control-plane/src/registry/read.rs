@@ -1,6 +1,6 @@
 //! Reads single objects and pages of a range.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use trireme_logic::{
@@ -17,10 +17,14 @@ use super::{
     object_range,
 };
 use crate::{
-    auth::{Permit, Subresource, Verb},
+    auth::{Budget, CallerBudgets, Permit, Subresource, Verb},
     limits,
     status::ApiError,
 };
+
+/// Counts the reads of each tenant that wait for a revision.
+pub(super) static REVISION_WAITS: LazyLock<CallerBudgets> =
+    LazyLock::new(|| CallerBudgets::new(limits::REVISION_WAITS_MAX, None));
 
 /// Freshness of a read, which clients express by a resource version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,11 +114,15 @@ pub(super) struct Progress {
 /// # Errors
 /// `ServiceUnavailable` without a majority.
 pub(crate) async fn latest_revision(kv: &dyn Kv) -> Result<Revision, ApiError> {
-    let nothing = RangeRequest {
+    Ok(kv.range(nothing(), Consistency::Linearizable).await?.revision)
+}
+
+/// Returns a read that finds no object.
+fn nothing() -> RangeRequest {
+    RangeRequest {
         count_only: true,
         ..RangeRequest::latest(KeyRange::key("/"))
-    };
-    Ok(kv.range(nothing, Consistency::Linearizable).await?.revision)
+    }
 }
 
 impl Registry {
@@ -151,6 +159,10 @@ impl Registry {
         };
         permit.require(verbs, ops.info(), part, key)?;
         self.contact.check(from)?;
+        if let Consistency::AtLeast(revision) = from.consistency() {
+            let waits = REVISION_WAITS.of_tenant(permit.identity());
+            self.await_revision(&waits, revision).await?;
+        }
         let found = self.read_one(ops, key, from.consistency()).await?;
         let found = found.ok_or_else(|| ApiError::not_found(ops.info(), &key.name))?;
         self.convert(ops, &[&found]).await?;
@@ -281,6 +293,16 @@ impl Registry {
         let answer = self.bounded_range(request, consistency).await?;
         let stored = |kv: &KeyValue| Stored::new(ops, key.clone(), kv.value.clone(), kv.mod_revision);
         Ok(answer.kvs.first().map(stored))
+    }
+
+    /// Waits until this server has a revision that a caller has named. It may never come, so a list must not have its seat yet.
+    pub(super) async fn await_revision(&self, waits: &Arc<Budget>, requested: Revision) -> Result<(), KvError> {
+        let current = self.kv.applied_revision();
+        if requested > current {
+            let _slot = waits.slot().ok_or(KvError::FutureRevision { requested, current })?;
+            self.bounded_range(nothing(), Consistency::AtLeast(requested)).await?;
+        }
+        Ok(())
     }
 
     /// Reads a range, and gives up if the requested revision does not arrive in time.

@@ -8,7 +8,7 @@ use std::{
     future::poll_fn,
     net::IpAddr,
     pin::{Pin, pin},
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, Weak},
     task::{Context, Poll},
     time::Duration,
 };
@@ -167,16 +167,54 @@ enum Place {
     Whole,
     /// In a body that is passed on to a pod while it arrives. It takes any time, and is never held as a whole.
     PassedOn,
+    /// After the only message of a call.
+    End,
 }
 
 impl Place {
     const BETWEEN: Self = Self::Prefix { bytes: 0, length: 0 };
 }
 
+/// The messages that the caller of a gRPC method can send.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Messages {
+    /// One. The decoder keeps it until the body ends, so no further one may take its place in the limits.
+    One,
+    /// Frames of a log or of a stream into a pod. Each can wait for a slow reader, together with its unknown fields.
+    Frames,
+    /// Any number, each within the limit of the service.
+    Many,
+}
+
+impl Messages {
+    fn of_call(path: &str) -> Self {
+        match path.strip_prefix("/trireme.v1.") {
+            Some("NodeAgent/SendLogs" | "NodeAgent/ServeStream" | "Resources/OpenStream") => Self::Frames,
+            Some(
+                "NodeAgent/Session" | "NodeAgent/Network" | "ServerInternal/OpenNodeStream" | "Upgrades/BeginUpgrade",
+            ) => Self::Many,
+            None if !path.starts_with("/grpc.health.") => Self::Many,
+            _ => Self::One,
+        }
+    }
+}
+
+/// Keeps a request within its caller's limits until the response begins.
+#[derive(Debug)]
+pub(super) struct Receipt {
+    /// Estimated memory of the request without its body, in bytes.
+    head_bytes: usize,
+    /// Set when the handler begins to wait for the body, which may never come.
+    head: OnceLock<Held>,
+    /// The last message of a dropped body. A gRPC handler drops the body, and then waits with the message.
+    message: OnceLock<Held>,
+}
+
 /// A request body with limits.
 pub(super) struct Paced {
     inner: Incoming,
     place: Place,
+    messages: Messages,
     /// `None` if the items of the messages have no limit.
     nesting: Option<Nesting>,
     /// Counter of the started message, if that is large.
@@ -189,6 +227,16 @@ pub(super) struct Paced {
     sender: Option<BodySender>,
     /// Set for a stranger's request that has room whatever other addresses send.
     first_request: Option<Slot>,
+    receipt: Weak<Receipt>,
+}
+
+impl Drop for Paced {
+    fn drop(&mut self) {
+        if let Some(receipt) = self.receipt.upgrade() {
+            let (budgets, bytes) = (self.held.budgets.clone(), std::mem::take(&mut self.held.bytes));
+            let _ = receipt.message.set(Held { budgets, bytes });
+        }
+    }
 }
 
 impl Paced {
@@ -204,6 +252,7 @@ impl Paced {
         Self {
             inner,
             place,
+            messages: Messages::of_call(head.uri.path()),
             nesting: Nesting::of_call(head.uri.path()),
             items: None,
             held: Held { budgets, bytes: 0 },
@@ -211,7 +260,37 @@ impl Paced {
             deadline: None,
             sender: head.extensions.get::<BodySender>().cloned(),
             first_request: None,
+            receipt: Weak::new(),
         }
+    }
+
+    /// Counts the head and the last message of an identified caller until the result is dropped, too.
+    pub(super) fn receipt(&mut self, head: &Parts) -> Arc<Receipt> {
+        let headers = head.headers.iter();
+        let header_bytes: usize = headers.map(|(name, value)| name.as_str().len() + value.len()).sum();
+        let path_bytes = head.uri.path_and_query().map_or(0, |path| path.as_str().len());
+        let host_bytes = head.uri.authority().map_or(0, |host| host.as_str().len());
+        let sent_bytes = header_bytes + path_bytes + host_bytes + head.method.as_str().len();
+        let receipt = Arc::new(Receipt {
+            head_bytes: limits::OPEN_REQUEST_BYTES + sent_bytes * limits::HEAD_BYTES_A_BYTE,
+            head: OnceLock::new(),
+            message: OnceLock::new(),
+        });
+        self.receipt = Arc::downgrade(&receipt);
+        receipt
+    }
+
+    /// Counts the head of the request, once.
+    fn count_head(&self) -> Result<(), Status> {
+        if let Some(receipt) = self.receipt.upgrade()
+            && receipt.head.get().is_none()
+        {
+            let budgets = self.held.budgets.clone();
+            let mut held = Held { budgets, bytes: 0 };
+            held.take(receipt.head_bytes)?;
+            let _ = receipt.head.set(held);
+        }
+        Ok(())
     }
 
     /// Chooses the limits of the caller, before the first byte is counted.
@@ -227,6 +306,8 @@ impl Paced {
         if self.place != Place::PassedOn {
             self.place = Place::Whole;
         }
+        // Its message is small, and many nodes can join from one address.
+        self.receipt = Weak::new();
         self.first_request = sender.port.first_requests.of(sender.address).slot();
         let of_port = if self.first_request.is_some() {
             Budget::new(limits::STRANGER_REQUEST_BYTES)
@@ -254,6 +335,12 @@ impl Paced {
                     *bytes += 1;
                     if *bytes == PREFIX_BYTES {
                         let missing = *length;
+                        if self.messages == Messages::Frames && missing > limits::STREAM_FRAME_MAX_BYTES {
+                            return Err(Status::invalid_argument(format!(
+                                "the frame has more than {} bytes; send smaller ones",
+                                limits::STREAM_FRAME_MAX_BYTES
+                            )));
+                        }
                         self.items = self.nesting.and_then(|nesting| ItemCounter::new(nesting, missing));
                         self.place = Place::Message { missing };
                     }
@@ -275,9 +362,13 @@ impl Paced {
                     data = &[];
                 }
                 Place::PassedOn => data = &[],
+                Place::End => return Err(Status::invalid_argument("this call takes only one message")),
             }
             if self.place == (Place::Message { missing: 0 }) {
-                self.place = Place::BETWEEN;
+                self.place = match self.messages {
+                    Messages::One => Place::End,
+                    Messages::Frames | Messages::Many => Place::BETWEEN,
+                };
                 self.deadline = None;
             }
         }
@@ -291,7 +382,7 @@ impl Body for Paced {
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let this = self.get_mut();
-        if let Err(status) = this.choose_budgets() {
+        if let Err(status) = this.choose_budgets().and_then(|()| this.count_head()) {
             return Poll::Ready(Some(Err(status.into())));
         }
         match Pin::new(&mut this.inner).poll_frame(context) {
@@ -335,6 +426,22 @@ mod tests {
 
     fn budget_of(port: &PortBudgets, subject: Option<Subject>) -> Option<Arc<Budget>> {
         port.of(Peer::for_tests(subject).identity().expect("known"))
+    }
+
+    #[test]
+    fn only_streaming_methods_take_several_messages() {
+        use prost::Message;
+        let set = prost_types::FileDescriptorSet::decode(trireme_proto::FILE_DESCRIPTOR_SET).expect("descriptors");
+        for file in set.file.iter().filter(|file| file.package() == "trireme.v1") {
+            for service in &file.service {
+                for method in &service.method {
+                    let path = format!("/trireme.v1.{}/{}", service.name(), method.name());
+                    let is_stream = Messages::of_call(&path) != Messages::One;
+                    assert_eq!(is_stream, method.client_streaming(), "{path}");
+                }
+            }
+        }
+        assert_eq!(Messages::of_call("/grpc.health.v1.Health/Check"), Messages::One);
     }
 
     #[test]

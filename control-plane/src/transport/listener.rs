@@ -471,7 +471,8 @@ async fn serve_requests(
             head.extensions.insert(BodySender::new(Arc::clone(port), origin));
             head.extensions.insert(counted.clone());
         }
-        let body = Paced::new(body, &head, budgets.clone(), bounds.message);
+        let mut body = Paced::new(body, &head, budgets.clone(), bounds.message);
+        let receipt = (!is_trusted).then(|| body.receipt(&head));
         // HTTP/1.1 has one response at a time.
         let unsent = unsent.clone().filter(|_| head.version == Version::HTTP_2);
         let backlog = backlog
@@ -495,6 +496,7 @@ async fn serve_requests(
                     route(router, request, connection, &stalled).await
                 }
             };
+            drop(receipt);
             let answer = match unsent {
                 Some(unsent) => answer.map(|answer| unsent.count(answer, sender.as_ref())),
                 None => answer,

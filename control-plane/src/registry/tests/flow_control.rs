@@ -66,6 +66,26 @@ async fn what_is_large_is_refused_when_no_turn_comes_and_what_is_small_is_not() 
     assert_eq!(list(&harness, 0).await.expect("all").items.len(), 2);
 }
 
+#[tokio::test(start_paused = true)]
+async fn lists_wait_for_a_future_revision_without_seats_and_only_some_at_a_time() {
+    let harness = Harness::new().await;
+    let (permit, ops) = (admin(Verb::List, "configmaps", "", ""), ops_of("", "configmaps"));
+    let future = harness.revision() + 1_000;
+    for from in [ReadFrom::NotOlderThan(future), ReadFrom::Exactly(future)] {
+        let request = ListRequest { from, ..everything() };
+        let mut waiting = Box::pin(harness.registry.list(&permit, ops, &request));
+        assert!(futures::poll!(waiting.as_mut()).is_pending());
+        assert_eq!(flow_control(&harness).usage().bulk.seats_in_use, 0);
+    }
+    let waits = crate::auth::Budget::new(limits::REVISION_WAITS_MAX);
+    let wait = || Box::pin(harness.registry.await_revision(&waits, future));
+    let mut waiting: Vec<_> = (0..limits::REVISION_WAITS_MAX).map(|_| wait()).collect();
+    for one in &mut waiting {
+        assert!(futures::poll!(one.as_mut()).is_pending());
+    }
+    assert!(futures::poll!(wait()).is_ready());
+}
+
 #[tokio::test]
 async fn a_response_without_a_permit_holds_room() {
     let harness = Harness::new().await;

@@ -43,9 +43,8 @@ use crate::{
     auth::{Peer, Permit, Slot, caller_of},
     handlers::AccountTokens,
     limits::{
-        ASSIGNMENTS_DEBOUNCE, ASSIGNMENTS_MESSAGE_BYTES, BODY_RETRY, NETWORK_MESSAGE_BYTES, NODE_CALLS_MAX,
-        NODE_HEARTBEAT_PERIOD, SESSION_COMMANDS_IN_FLIGHT, STATUS_REPORTS_CONCURRENT, STATUS_REPORTS_CONCURRENT_BYTES,
-        STREAM_FRAME_MAX_BYTES,
+        ASSIGNMENTS_DEBOUNCE, ASSIGNMENTS_MESSAGE_BYTES, NETWORK_MESSAGE_BYTES, NODE_HEARTBEAT_PERIOD,
+        SESSION_COMMANDS_IN_FLIGHT, STATUS_REPORTS_CONCURRENT, STATUS_REPORTS_CONCURRENT_BYTES,
     },
     nodes::{
         assignments::{AssignmentSet, Difference, Messages},
@@ -196,7 +195,8 @@ impl NodeAgent for NodeAgentService {
     ) -> Result<Response<ReportStatusResponse>, Status> {
         let permit = node_permit(&request)?;
         self.require_own_name(&permit)?;
-        let bytes = request.get_ref().pods.iter().map(|pod| pod.status.len()).sum();
+        let _slot = self.admit_call(&permit)?;
+        let bytes = bytes_at_a_time(&request.get_ref().pods);
         let _seat = self.registry.acquire_seat(&permit, bytes).await?;
         for volume in &request.get_ref().removed_volumes {
             self.registry.release_volume(&permit, &volume.name, &volume.uid).await?;
@@ -375,13 +375,8 @@ impl NodeAgentService {
         }
     }
 
-    /// Counts a call whose unread response holds memory.
     fn admit_call(&self, permit: &Permit) -> Result<Slot, ApiError> {
-        let node = permit.require_node()?;
-        self.sessions.admit_call(node).ok_or_else(|| {
-            let message = format!("too many requests: node {node:?} has {NODE_CALLS_MAX} open calls; close some");
-            ApiError::too_many_requests(message, BODY_RETRY)
-        })
+        self.sessions.admit_call(permit.require_node()?)
     }
 
     /// Refuses an agent whose node name belongs to another installation.
@@ -507,6 +502,12 @@ impl NodeAgentService {
             ReportOutcome::Stale => Outcome::Stale,
         })
     }
+}
+
+/// Returns the bytes for which a report takes seats. It keeps them for long, so they are only those that are stored at a time.
+fn bytes_at_a_time(pods: &[PodStatusReport]) -> usize {
+    let bytes: usize = pods.iter().map(|pod| pod.status.len()).sum();
+    bytes.min(STATUS_REPORTS_CONCURRENT_BYTES)
 }
 
 /// The first field of a [`PodStatus`].
@@ -701,13 +702,8 @@ async fn forward_log(
             () = user.closed() => None,
         };
         let Some(frame) = frame else { return Ok(()) };
-        if frame.encoded_len() > STREAM_FRAME_MAX_BYTES {
-            let why = format!("a frame of a log can have at most {STREAM_FRAME_MAX_BYTES} bytes");
-            return Err(ApiError::bad_request(why).into());
-        }
         let piece = if frame.error.is_empty() {
-            // A copy, because a waiting part would hold the whole message, with its unknown fields.
-            Ok(Bytes::copy_from_slice(&frame.data))
+            Ok(frame.data)
         } else {
             Err(frame.error)
         };
@@ -729,16 +725,17 @@ mod tests {
         assert!(matches!(ended, Ok(Ok(()))));
     }
 
-    #[tokio::test]
-    async fn a_large_frame_ends_a_log() {
-        let (user, mut received) = mpsc::channel(2);
-        let frames = [1, STREAM_FRAME_MAX_BYTES].map(|bytes| SendLogsRequest {
-            data: vec![0; bytes].into(),
-            ..SendLogsRequest::default()
+    #[test]
+    fn the_reports_of_one_node_leave_seats_for_others() {
+        use trireme_store::limits::{FLOW_SHARE, SEAT_BYTES, SYSTEM_SEATS};
+        let all = [crate::limits::NODE_MESSAGE_MAX_BYTES; crate::limits::NODE_CALLS_MAX].map(|bytes| {
+            let report = PodStatusReport {
+                status: vec![0; bytes].into(),
+                ..PodStatusReport::default()
+            };
+            bytes_at_a_time(&[report])
         });
-        assert!(forward_log(futures::stream::iter(frames).map(Ok), &user).await.is_err());
-        assert_eq!(received.try_recv(), Ok(Ok(Bytes::from_static(&[0]))));
-        assert!(received.is_empty());
+        assert!(all.iter().sum::<usize>() <= SYSTEM_SEATS as usize * SEAT_BYTES / FLOW_SHARE);
     }
 
     #[test]

@@ -134,7 +134,10 @@ impl ResourcesService {
     ) -> Result<Item, ApiError> {
         let answer = self.answer(request.encoding, request.view)?;
         let validation = validation(request.field_validation)?;
-        let mut review = Decoded::decode_review(ops, request.object, answer.encoding(), validation)?;
+        let (body, encoding) = (request.object, answer.encoding());
+        let (effort, body_bytes) = (large_objects::Effort::of_caller(identity), body.len());
+        let decode = move || Decoded::decode_review(ops, body, encoding, validation);
+        let mut review = large_objects::encode(effort, body_bytes, decode).await?;
         let warnings = review.take_warnings();
         let namespace = request.resource.map(|resource| resource.namespace).unwrap_or_default();
         identity.authorizer().reach(self.registry.applied_revision()).await;
@@ -243,7 +246,9 @@ impl ResourcesService {
             options(request.dry_run, request.field_validation)?,
         );
         if permit.request().subresource() == Subresource::Token {
-            let (request, warnings) = handlers::decode_token_request(sent, options.validation)?;
+            let (effort, body_bytes) = (large_objects::Effort::of(permit), sent.body.len());
+            let decode = move || handlers::decode_token_request(sent, options.validation);
+            let (request, warnings) = large_objects::encode(effort, body_bytes, decode).await?;
             let request = handlers::review_token_request(&self.registry, permit, request).await?;
             let token = self.tokens.create_for(permit, request).await?;
             return answer.unstored(&token, warnings);

@@ -1,14 +1,12 @@
 //! Connects a caller's gRPC stream to a stream into a pod.
 
 use futures::{StreamExt, stream::BoxStream};
-use prost::Message;
 use tonic::{Response, Status, Streaming};
 use trireme_proto::v1::{StreamFrame, stream_frame::Frame};
 
-use crate::{auth::PermissionEnd, limits::STREAM_FRAME_MAX_BYTES, nodes::NodeStream};
+use crate::{auth::PermissionEnd, nodes::NodeStream};
 
-/// Passes the caller's frames on to the node, and returns those of the node. Either side ends both, and so do `end` and a frame
-/// that is too large.
+/// Passes the caller's frames on to the node, and returns those of the node. Either side ends both, and so does `end`.
 pub(super) fn splice(
     mut caller: Streaming<StreamFrame>,
     node: NodeStream,
@@ -20,7 +18,7 @@ pub(super) fn splice(
             while let Ok(Some(frame)) = caller.message().await {
                 // Only a first frame names a target. Decoded, it can be many times as large.
                 let is_first = matches!(frame.frame, Some(Frame::Target(_) | Frame::Request(_)));
-                if is_first || frame.encoded_len() > STREAM_FRAME_MAX_BYTES || sender.send(frame).await.is_err() {
+                if is_first || sender.send(frame).await.is_err() {
                     return;
                 }
             }

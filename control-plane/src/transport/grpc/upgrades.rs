@@ -12,7 +12,7 @@ use trireme_proto::v1::{
     upgrades_server::{Upgrades, UpgradesServer},
 };
 
-use crate::{auth::caller_of, status::ApiError, upgrade::Upgrader};
+use crate::{auth::caller_of, nodes::tunnel::holding, status::ApiError, upgrade::Upgrader};
 
 impl Upgrader {
     /// Wraps the service for the router.
@@ -94,7 +94,9 @@ impl Upgrades for Upgrader {
         request: Request<ProgramRequest>,
     ) -> Result<Response<Self::FetchProgramStream>, Status> {
         let sha256 = &request.get_ref().sha256;
-        if let Some(node) = caller_of(&request)?.node_name() {
+        let node = caller_of(&request)?.node_name();
+        let slot = node.map(|node| self.sessions.admit_call(node)).transpose()?;
+        if let Some(node) = node {
             self.require_order(node, sha256).await?;
             self.fetch(sha256).await.map_err(|error| refusal(&error))?;
         }
@@ -102,6 +104,10 @@ impl Upgrades for Upgrader {
         let file = tokio::fs::File::open(path.map_err(|error| refusal(&error))?).await;
         let file = file.map_err(|_| ApiError::not_found_other("this server does not have the program"))?;
         let chunks = chunks_of(file).map_ok(|data| ProgramChunk { data });
-        Ok(Response::new(chunks.map_err(Status::from).boxed()))
+        let mut chunks = chunks.map_err(Status::from).boxed();
+        if let Some(slot) = slot {
+            chunks = holding(slot, chunks);
+        }
+        Ok(Response::new(chunks))
     }
 }

@@ -5,9 +5,20 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use prost::Message;
 use trireme_proto::v1::Encoding;
+use trireme_store::flow_control::ResponseReservation;
 
 use super::{envelope, negotiate::Format, yaml};
-use crate::{admission::Validation, handlers::verbs::Sent, limits, status::ApiError};
+use crate::{
+    admission::Validation,
+    auth::Identity,
+    handlers::verbs::Sent,
+    limits,
+    registry::{
+        Registry,
+        large_objects::{self, Effort},
+    },
+    status::ApiError,
+};
 
 /// A request body as JSON or protobuf.
 #[derive(Debug)]
@@ -118,16 +129,55 @@ pub(super) fn document(
     }
 }
 
+/// JSON that is larger than the YAML that was sent. The limits of bodies count only the latter.
+struct Expanded {
+    json: Bytes,
+    _room: Option<ResponseReservation>,
+}
+
+impl AsRef<[u8]> for Expanded {
+    fn as_ref(&self) -> &[u8] {
+        &self.json
+    }
+}
+
+/// Does the same as [`document`] without delaying other callers: flows take turns at YAML, outside the worker threads.
+///
+/// # Errors
+/// Also `TooManyRequests` if the caller has no room for the expanded aliases.
+pub(super) async fn document_of_caller(
+    (registry, identity): (&Registry, &Identity),
+    format: Format,
+    body: Bytes,
+    expected: (&str, &str),
+    validation: Validation,
+) -> Result<Document, ApiError> {
+    if format != Format::Yaml || !yaml::is_slow(&body) {
+        return document(format, body, expected, validation);
+    }
+    let effort = Effort {
+        is_slow: true,
+        ..Effort::of_caller(identity)
+    };
+    let sent_bytes = body.len();
+    // Only the envelope of protobuf is compared with the expected kind.
+    let convert = move || document(Format::Yaml, body, ("", ""), validation);
+    let mut converted = large_objects::encode(effort, sent_bytes, convert).await?;
+    let json = converted.sent.body;
+    let room = registry.room_of_caller(identity, json.len().saturating_sub(sent_bytes))?;
+    converted.sent.body = Bytes::from_owner(Expanded { json, _room: room });
+    Ok(converted)
+}
+
 /// Decodes a message that is not a stored object, such as the options of a deletion.
 ///
 /// # Errors
-/// As [`document`].
-pub(super) fn message<M>(format: Format, body: Bytes, kind: &str) -> Result<M, ApiError>
+/// `BadRequest` if it is no such message.
+pub(super) fn message<M>(sent: &Sent, kind: &str) -> Result<M, ApiError>
 where
     M: Message + Default + serde::de::DeserializeOwned,
 {
-    let Sent { body, encoding } = document(format, body, ("", kind), Validation::Ignore)?.sent;
-    crate::admission::decode_message(kind, body, encoding)
+    crate::admission::decode_message(kind, sent.body.clone(), sent.encoding)
 }
 
 #[cfg(test)]
@@ -156,6 +206,7 @@ mod tests {
             grace_period_seconds: Some(5),
             ..DeleteOptions::default()
         };
+        let convert = |format, body: Vec<u8>| document(format, body.into(), ("", "DeleteOptions"), Validation::Ignore);
         let wrapped = envelope::wrap("v1", "DeleteOptions", &options.encode_to_vec());
         for (format, body) in [
             (
@@ -165,10 +216,11 @@ mod tests {
             (Format::Yaml, b"gracePeriodSeconds: 5\n".to_vec()),
             (Format::Protobuf, wrapped),
         ] {
-            let read: DeleteOptions = message(format, body.into(), "DeleteOptions").expect("read");
+            let sent = convert(format, body).expect("converted").sent;
+            let read: DeleteOptions = message(&sent, "DeleteOptions").expect("read");
             assert_eq!(read, options, "{format:?}");
         }
         let other = envelope::wrap("v1", "Pod", b"");
-        assert!(message::<DeleteOptions>(Format::Protobuf, other.into(), "DeleteOptions").is_err());
+        assert!(convert(Format::Protobuf, other).is_err());
     }
 }

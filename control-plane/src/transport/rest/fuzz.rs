@@ -50,7 +50,13 @@ pub fn rest_body(input: &[u8]) -> bool {
     let format = FORMATS[usize::from(*form) % FORMATS.len()];
     let validation = VALIDATIONS[usize::from(*form) / FORMATS.len() % VALIDATIONS.len()];
     // Every body can also be parsed as options.
-    if let Err(error) = body::message::<DeleteOptions>(format, Bytes::copy_from_slice(body), "DeleteOptions") {
+    let options = body::document(
+        format,
+        Bytes::copy_from_slice(body),
+        ("", "DeleteOptions"),
+        Validation::Ignore,
+    );
+    if let Err(error) = options.and_then(|options| body::message::<DeleteOptions>(&options.sent, "DeleteOptions")) {
         check_refusal(&error);
     }
     match read(ops, format, body, validation) {

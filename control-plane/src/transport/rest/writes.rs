@@ -1,7 +1,6 @@
 //! Serves create, update, patch, apply and delete.
 
 use axum::{body::Body, response::Response};
-use bytes::Bytes;
 use http::{StatusCode, header, request::Parts};
 use trireme_logic::{
     kinds,
@@ -29,13 +28,16 @@ use super::{
     require_post, yaml,
 };
 use crate::{
-    admission::Decoded,
+    admission::{Decoded, Validation},
     auth::{Identity, RawRequest, RequestPermit, Subresource, Verb},
     handlers::{
         answer_review, decode_token_request, review_token_request,
-        verbs::{self, Outcome, Written},
+        verbs::{self, Outcome, Sent, Written},
     },
-    registry::{DeleteOptions, Deleted, Propagation},
+    registry::{
+        DeleteOptions, Deleted, Propagation, Registry,
+        large_objects::{self, Effort},
+    },
     status::ApiError,
     transport::headers::text,
 };
@@ -111,8 +113,10 @@ impl RestService {
 
     async fn apply(&self, asked: &Asked<'_>, form: &Form, body: &mut Body) -> Result<Response, ApiError> {
         let options = WriteOptions::parse(&asked.query, WriteVerb::Apply)?;
-        let read = yaml::read(&body::read(body).await?, options.validation)?;
-        let (registry, permit, config) = (&self.registry, &asked.permit, Bytes::from(read.json));
+        let (registry, permit) = (&*self.registry, &asked.permit);
+        let (caller, body) = ((registry, permit.identity()), body::read(body).await?);
+        let read = body::document_of_caller(caller, Format::Yaml, body, ("", ""), options.validation).await?;
+        let config = read.sent.body;
         let (written, created) = verbs::apply(registry, permit, config, options.force, plain(&options)).await?;
         let code = if created { StatusCode::CREATED } else { StatusCode::OK };
         let mut response = self.shown(asked, form, code, written.outcome).await?;
@@ -133,13 +137,18 @@ impl RestService {
         let options = WriteOptions::parse(query, WriteVerb::Create)?;
         let info = ops.info();
         let kind = (kinds::api_version(info), info.kind);
-        let document = body::document(
+        let document = body::document_of_caller(
+            (&*self.registry, identity),
             body_format(parts)?,
             body::read(body).await?,
             (&kind.0, kind.1),
             options.validation,
-        )?;
-        let mut review = Decoded::decode_review(ops, document.sent.body, document.sent.encoding, options.validation)?;
+        )
+        .await?;
+        let (Sent { body, encoding }, validation) = (document.sent, options.validation);
+        let body_bytes = body.len();
+        let decode = move || Decoded::decode_review(ops, body, encoding, validation);
+        let mut review = large_objects::encode(Effort::of_caller(identity), body_bytes, decode).await?;
         let warnings = [document.warnings, review.take_warnings()].concat();
         identity.authorizer().reach(self.registry.applied_revision()).await;
         let now = self.registry.environment().now();
@@ -159,7 +168,10 @@ impl RestService {
     pub(super) async fn create_token(&self, asked: &Asked<'_>, body: &mut Body) -> Result<Response, ApiError> {
         let options = WriteOptions::parse(&asked.query, WriteVerb::Create)?;
         let document = self.document(asked, body, &options).await?;
-        let (request, warnings) = decode_token_request(document.sent, options.validation)?;
+        let (sent, validation) = (document.sent, options.validation);
+        let body_bytes = sent.body.len();
+        let decode = move || decode_token_request(sent, validation);
+        let (request, warnings) = large_objects::encode(Effort::of(&asked.permit), body_bytes, decode).await?;
         let request = review_token_request(&self.registry, &asked.permit, request).await?;
         let token = self.tokens.create_for(&asked.permit, request).await?;
         let format = Accepted::of_failure(&text(&asked.parts.headers, header::ACCEPT));
@@ -175,7 +187,7 @@ impl RestService {
 
     pub(super) async fn delete(&self, asked: &Asked<'_>, body: &mut Body) -> Result<Response, ApiError> {
         let form = self.form(asked, AnswerOf::One)?;
-        let (options, is_foreground_asked) = delete_options(asked, body).await?;
+        let (options, is_foreground_asked) = delete_options(&self.registry, asked, body).await?;
         let Deleted { stored, gone } = verbs::delete(&self.registry, &asked.permit, &options).await?;
         let code = if !gone && is_foreground_asked {
             StatusCode::ACCEPTED
@@ -199,7 +211,7 @@ impl RestService {
     pub(super) async fn delete_collection(&self, asked: &Asked<'_>, body: &mut Body) -> Result<Response, ApiError> {
         let form = self.form(asked, AnswerOf::Range)?;
         let format = form.accepted.format;
-        let (options, _) = delete_options(asked, body).await?;
+        let (options, _) = delete_options(&self.registry, asked, body).await?;
         let range = list_request(asked, ListOptions::selectors(&asked.query))?;
         let (registry, permit) = (&self.registry, &asked.permit);
         let ops = permit.request().ops();
@@ -221,7 +233,9 @@ impl RestService {
         let options = WriteOptions::parse(query, WriteVerb::Create)?;
         let format = body_format(parts)?;
         let body = body::read(body).await?;
-        let binding: Binding = body::message(format, body.clone(), "Binding")?;
+        let caller = (&*self.registry, identity);
+        let document = body::document_of_caller(caller, format, body, ("v1", "Binding"), options.validation).await?;
+        let binding: Binding = body::message(&document.sent, "Binding")?;
         let pod = ResourceRef {
             resource: "pods".to_owned(),
             name: binding.metadata.map(|meta| meta.name).unwrap_or_default(),
@@ -235,7 +249,6 @@ impl RestService {
             field_selector: "",
         };
         let permit = RequestPermit::authorize_at(&raw, self.registry.applied_revision()).await?;
-        let document = body::document(format, body, ("v1", "Binding"), options.validation)?;
         verbs::create(&self.registry, &permit, document.sent, plain(&options)).await?;
         success(parts, ResponseOptions::of(parts, query), StatusCode::CREATED, None)
     }
@@ -261,7 +274,8 @@ impl RestService {
             | Subresource::Approval => (kinds::api_version(info.kind()), info.kind().kind),
         };
         let body = body::read(body).await?;
-        body::document(format, body, (&api_version, kind), options.validation)
+        let caller = (&*self.registry, asked.permit.identity());
+        body::document_of_caller(caller, format, body, (&api_version, kind), options.validation).await
     }
 }
 
@@ -287,12 +301,19 @@ fn plain(options: &WriteOptions) -> verbs::WriteOptions {
 }
 
 /// Returns the options of a deletion, and whether the response is `Accepted` if the object remains for now.
-async fn delete_options(asked: &Asked<'_>, body: &mut Body) -> Result<(DeleteOptions, bool), ApiError> {
+async fn delete_options(
+    registry: &Registry,
+    asked: &Asked<'_>,
+    body: &mut Body,
+) -> Result<(DeleteOptions, bool), ApiError> {
     let body = body::read(body).await?;
     let sent: Option<SentOptions> = if body.is_empty() {
         None
     } else {
-        Some(body::message(body_format(asked.parts)?, body, "DeleteOptions")?)
+        let (caller, format) = ((registry, asked.permit.identity()), body_format(asked.parts)?);
+        let document =
+            body::document_of_caller(caller, format, body, ("", "DeleteOptions"), Validation::Ignore).await?;
+        Some(body::message(&document.sent, "DeleteOptions")?)
     };
     let is_cascading = sent.as_ref().map_or_else(
         || asked.query.boolean("orphanDependents"),

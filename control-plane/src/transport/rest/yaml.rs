@@ -23,6 +23,11 @@ pub(super) struct Read {
     pub(super) warnings: Vec<String>,
 }
 
+/// Returns true if the conversion of a body can take long. With aliases, that of a small one can.
+pub(super) fn is_slow(body: &[u8]) -> bool {
+    body.len() > limits::YAML_QUICK_BYTES || (body.contains(&b'&') && body.contains(&b'*'))
+}
+
 /// Converts the only document of a body.
 ///
 /// # Errors
@@ -202,5 +207,13 @@ mod tests {
         let numbers =
             json!({"a": 0, "b": -5, "c": 1.5, "d": 9_007_199_254_740_993_i64, "e": true, "f": null, "g": [], "h": {}});
         assert_eq!(value(&write(numbers.to_string().as_bytes()).expect("YAML")), numbers);
+    }
+
+    #[test]
+    fn large_bodies_and_aliases_are_slow() {
+        assert!(!is_slow(b"verbs: ['*']"));
+        assert!(is_slow(b"[&a x, *a]"));
+        assert!(!is_slow(&[b' '; limits::YAML_QUICK_BYTES]));
+        assert!(is_slow(&[b' '; limits::YAML_QUICK_BYTES + 1]));
     }
 }

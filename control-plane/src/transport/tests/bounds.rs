@@ -251,6 +251,19 @@ async fn a_message_with_too_many_items_is_refused_before_its_end() {
 }
 
 #[tokio::test]
+async fn a_second_message_or_a_large_frame_ends_a_call() {
+    let server = TestServer::start().await;
+    let admin = channel(&server.admin()).await;
+    let two = [part(0, 0), part(0, 0)].concat();
+    assert_eq!(status_of(&admin, unfinished(two)).await, Code::InvalidArgument);
+    let length = u32::try_from(crate::limits::STREAM_FRAME_MAX_BYTES + 1).expect("it fits");
+    let mut large = unfinished(part(length, 0));
+    *large.uri_mut() = http::Uri::from_static("/trireme.v1.Resources/OpenStream");
+    assert_eq!(status_of(&admin, large).await, Code::InvalidArgument);
+    discover(&admin).await.expect("the connection serves on");
+}
+
+#[tokio::test]
 async fn what_is_unfinished_is_bounded_by_connection_and_by_port() {
     let most = 64 << 10;
     for whole_port in [false, true] {
@@ -319,6 +332,21 @@ async fn the_body_of_a_stranger_is_limited_and_arrives_in_time() {
     let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
     let stranger = channel(&server.client(None)).await;
     let calls = (0..=crate::limits::ADDRESS_UNFINISHED_REQUESTS).map(|_| status_of(&stranger, check()));
+    let mut calls: stream::FuturesUnordered<_> = calls.collect();
+    assert_eq!(calls.next().await, Some(Code::ResourceExhausted));
+    served(&server.admin()).await;
+}
+
+#[tokio::test]
+async fn calls_whose_message_never_begins_are_limited() {
+    // With its headers, only one call fits.
+    let bounds = Bounds {
+        port_bytes: 2 * crate::limits::OPEN_REQUEST_BYTES * crate::limits::UNFINISHED_SHARES,
+        ..Bounds::default()
+    };
+    let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
+    let node = channel(&server.client(Some(&Profile::node("n1")))).await;
+    let calls = (0..2).map(|_| status_of(&node, unfinished(Bytes::new())));
     let mut calls: stream::FuturesUnordered<_> = calls.collect();
     assert_eq!(calls.next().await, Some(Code::ResourceExhausted));
     served(&server.admin()).await;
