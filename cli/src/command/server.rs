@@ -377,11 +377,24 @@ fn own_address(peer: Option<&str>) -> IpAddr {
     probe().unwrap_or(IpAddr::from([127, 0, 0, 1]))
 }
 
+/// Returns true if `host` is an IP address that no interface of this machine has.
+fn is_foreign(host: &str) -> bool {
+    let bound = host.parse().map(|address: IpAddr| UdpSocket::bind((address, 0)));
+    matches!(bound, Ok(Err(error)) if error.kind() == std::io::ErrorKind::AddrNotAvailable)
+}
+
 /// Runs the server until a signal stops it.
 pub(crate) fn run(args: ServerArgs, from_file: FileFlags) -> Result<()> {
     let (collector, traces_per_million) = (args.otlp_endpoint.clone(), args.traces_per_million);
     let down_time = down_time(args.down_until_ms, jiff::Timestamp::now());
+    let is_address_given = args.advertise_address.is_some();
     let mut config = args.config()?;
+    if !is_address_given && is_foreign(&config.advertise_host) {
+        tracing::warn!(
+            address = config.advertise_host,
+            "this machine does not have the address that the server advertises; if it has moved, set --advertise-address"
+        );
+    }
     let launch = Launch::begin(&config.data_dir, Probe::Server(config.listen))?;
     config.switcher = launch.switcher();
     if launch.is_restart() && identity_in(&config.data_dir).is_some() {
@@ -467,6 +480,13 @@ mod tests {
         let now = jiff::Timestamp::from_second(100).expect("a time");
         for (until_ms, seconds) in [(None, 0), (Some(90_000), 0), (Some(105_000), 5), (Some(i64::MAX), 30)] {
             assert_eq!(down_time(until_ms, now), Duration::from_secs(seconds));
+        }
+    }
+
+    #[test]
+    fn only_an_address_of_another_machine_is_foreign() {
+        for (host, expected) in [("127.0.0.1", false), ("oar-1.example", false), ("203.0.113.9", true)] {
+            assert_eq!(is_foreign(host), expected, "{host}");
         }
     }
 
