@@ -326,13 +326,19 @@ pub(crate) const FILTER_COMMENT_BYTES_MAX: usize = 127;
 pub(crate) const START_DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// Period for checking that a pod has not moved a `subPath` of a starting container to a path that is too long.
 pub(crate) const SUB_PATH_CHECK_PERIOD: Duration = Duration::from_millis(50);
+/// Maximum length of a `subPath`'s line in the host's table of mounts, in bytes. runc reads no line of more than 64 KiB.
+pub(crate) const MOUNT_LINE_MAX_BYTES: usize = 48 * 1024;
 /// Period for reading the number of connections that the kernel tracks.
 pub(crate) const CONNECTIONS_CHECK_PERIOD: Duration = Duration::from_secs(1);
-/// Fill of the kernel's table of tracked connections above which the agent counts them by pod, in percent.
+/// Fill of the kernel's table of tracked connections above which the largest callers are blocked, in percent.
 pub(crate) const CONNECTIONS_CROWDED_PERCENT: u64 = 70;
-/// Share of a crowded table's capacity above which the pods of a namespace open no connections, in percent.
-pub(crate) const CONNECTIONS_PER_NAMESPACE_PERCENT: u64 = 50;
-/// Time after which the kernel ends such a block unless the agent renews it, in seconds.
+/// Fill of that table above which the largest callers lose entries, in percent.
+pub(crate) const CONNECTIONS_OVERFULL_PERCENT: u64 = 85;
+/// Fewest tracked connections of a caller that is blocked. This bounds the number of blocks.
+pub(crate) const CONNECTIONS_BLOCKED_MIN: u64 = 100;
+/// Shortest time between two events about the same group of tracked connections.
+pub(crate) const CONNECTIONS_EVENT_PERIOD: Duration = Duration::from_secs(90);
+/// Time after which the kernel ends a caller's block unless the agent renews it, in seconds.
 pub(crate) const CONNECTION_BLOCK_SECONDS: u32 = 30;
 /// Delay before the packet filter is set up again after a failure.
 pub(crate) const NETWORK_RETRY_DELAY: Duration = Duration::from_secs(5);

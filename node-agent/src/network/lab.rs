@@ -98,6 +98,9 @@ pub(crate) struct Call {
     pub(crate) protocol: Protocol,
 }
 
+/// Address of the node in the range of its pods.
+pub(crate) const GATEWAY: &str = "10.200.1.1";
+
 /// A connection over TCP to a server that [`Lab::echo`] has started.
 pub(crate) struct Connection(TcpStream);
 
@@ -107,6 +110,13 @@ impl Connection {
         self.0.set_read_timeout(Some(patience)).unwrap();
         let mut answer = [0];
         self.0.write_all(b"?").is_ok() && self.0.read_exact(&mut answer).is_ok()
+    }
+
+    /// True if the next request is answered with a reset within this time.
+    pub(crate) fn is_reset(&mut self, patience: Duration) -> bool {
+        self.0.set_read_timeout(Some(patience)).unwrap();
+        let answered = self.0.write_all(b"?").and_then(|()| self.0.read_exact(&mut [0]));
+        answered.is_err_and(|error| error.kind() == ErrorKind::ConnectionReset)
     }
 }
 
@@ -131,13 +141,13 @@ impl Lab {
                 "link add pod{index} type veth peer name eth0 netns {}",
                 pod.thread
             ));
-            node.ip_of_both(&format!("addr add 10.200.1.1/32 dev pod{index}"));
+            node.ip_of_both(&format!("addr add {GATEWAY}/32 dev pod{index}"));
             node.ip(&format!("link set pod{index} group {} up", super::POD_INTERFACE_GROUP));
             node.ip_of_both(&format!("route add {address}/32 dev pod{index}"));
             pod.ip_of_both(&format!("addr add {address}/32 dev eth0"));
             pod.ip("link set eth0 up");
-            pod.ip_of_both("route add 10.200.1.1/32 dev eth0");
-            pod.ip_of_both("route add default via 10.200.1.1");
+            pod.ip_of_both(&format!("route add {GATEWAY}/32 dev eth0"));
+            pod.ip_of_both(&format!("route add default via {GATEWAY}"));
         }
         node.ip(&format!(
             "link add eth0 type veth peer name eth0 netns {}",
@@ -239,7 +249,7 @@ impl Lab {
         match address {
             A => &self.a,
             B => &self.b,
-            NODE => &self.node,
+            NODE | GATEWAY => &self.node,
             _ => &self.elsewhere,
         }
     }

@@ -5,6 +5,7 @@
 
 mod announcer;
 mod connection_guard;
+mod connection_shares;
 pub(crate) mod dns;
 pub mod explain;
 mod failures;

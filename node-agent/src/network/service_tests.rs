@@ -10,7 +10,7 @@ use trireme_proto::v1::network_entry::Value;
 use trireme_proto::v1::{NetworkAddressBlock, NetworkEntry, NetworkMessage, NetworkPolicyRule, NetworkPolicyRules};
 
 use super::announcer;
-use super::lab::{Call, Lab, PATIENCE, Reply, serve};
+use super::lab::{Call, GATEWAY, Lab, PATIENCE, Reply, serve};
 use super::local::SharedLocalPods;
 use super::machine::MachineLock;
 use super::plan::Protocol;
@@ -335,6 +335,40 @@ fn connections_outlive_the_agent() {
     assert!(connection.is_answered(DEADLINE), "the old connection goes on");
     assert_eq!(chosen(), before, "UDP keeps its endpoint, too");
     second.shutdown_background();
+}
+
+#[test]
+fn a_node_resets_connections_only_to_pods_that_it_has_lost() {
+    const ECHO: u16 = 7;
+    let Some(lab) = Lab::new() else { return };
+    // The node has no tables yet and tracks none of these, as after a loss of power.
+    let [mut to_pod, mut to_node, mut to_lost] = [A, GATEWAY, B].map(|server| {
+        let to = SocketAddr::new(address(server), ECHO);
+        lab.echo(to);
+        let (from, protocol) = (C, Protocol::Tcp);
+        lab.connect(Call { from, to, protocol })
+    });
+    lab.node.command("ip link delete pod1");
+    lab.node.command("ip route add unreachable 10.200.1.0/24");
+    let (network, runtime) = (SharedNetwork::default(), lab.runtime());
+    runtime.spawn(service_proxy::run(
+        "here".into(),
+        network.clone(),
+        UNNOTED.into(),
+        None,
+        None,
+        OperationCounts::default(),
+    ));
+    network.receive(message(cases::state([cases::service([cases::endpoint(C)])])));
+    let call = Call {
+        from: A,
+        to: SocketAddr::new(address(CLUSTER_IP), PORT),
+        protocol: Protocol::Tcp,
+    };
+    await_reply(&lab, call, &Reply::From(address(C), address(A)));
+    assert!(to_lost.is_reset(DEADLINE));
+    assert!(to_pod.is_answered(DEADLINE) && to_node.is_answered(DEADLINE));
+    runtime.shutdown_background();
 }
 
 /// The kernel does not change the address of a segment that is outside of the receiver's window, unless it is told to. The client

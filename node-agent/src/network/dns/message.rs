@@ -14,6 +14,8 @@ use crate::limits;
 
 /// Largest response over UDP to a client that does not name a size (RFC 1035).
 const UDP_BYTES_DEFAULT: u16 = 512;
+/// The TC bit, in the third byte of a message.
+const TRUNCATED_BIT: u8 = 0b10;
 
 /// Largest response with addresses in its additional section, in bytes. Compressed names cannot point further (RFC 1035).
 const ADDITIONAL_BYTES_MAX: usize = 1 << 14;
@@ -107,6 +109,16 @@ impl Query {
         error(&self.message, rcode)
     }
 
+    /// Returns another name server's response. If the client cannot take it, it is told to ask over TCP.
+    pub(crate) fn pass_on(&self, response: Vec<u8>, is_udp: bool) -> Vec<u8> {
+        if response.len() <= self.bytes_max(is_udp) {
+            return response;
+        }
+        let mut truncated = self.fail(Rcode::NOERROR);
+        truncated[2] |= TRUNCATED_BIT;
+        truncated
+    }
+
     fn bytes_max(&self, is_udp: bool) -> usize {
         usize::from(if is_udp { self.udp_bytes } else { u16::MAX })
     }
@@ -147,7 +159,7 @@ impl Query {
             }
             if is_truncated || !fits {
                 // The TC bit: the client asks again over TCP. Old ones (musl before 1.2.4) take what there is.
-                response[2] |= 0b10;
+                response[2] |= TRUNCATED_BIT;
             }
             return response;
         }

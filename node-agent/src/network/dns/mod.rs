@@ -103,7 +103,10 @@ async fn respond(
             (Found::Unknown, _) | (Found::Elsewhere, None) => return Some(query.fail(Rcode::SERVFAIL)),
             (Found::Elsewhere, Some(upstream)) if alias.is_none() => {
                 let response = upstream.ask(query.as_bytes(), is_udp).await;
-                return Some(response.unwrap_or_else(|| query.fail(Rcode::SERVFAIL)));
+                return Some(match response {
+                    Some(response) => query.pass_on(response, is_udp),
+                    None => query.fail(Rcode::SERVFAIL),
+                });
             }
             (Found::Elsewhere, Some(upstream)) => match upstream.addresses(&labels.join("."), query.rtype).await {
                 Some((records, is_missing)) => Content {
@@ -282,6 +285,21 @@ mod tests {
             let (answers, length) = (response.header_counts().ancount(), response.as_slice().len());
             assert_eq!((answers == 60, length > 512), (!is_truncated, !is_truncated));
             assert!(answers > 25, "{answers}");
+        }
+    }
+
+    #[test]
+    fn large_responses_of_other_servers_are_truncated() {
+        for (udp_bytes, is_udp, length, is_truncated) in [
+            (None, true, 512, false),
+            (None, true, 513, true),
+            (Some(1232), true, 1232, false),
+            (None, false, 5_000, false),
+        ] {
+            let query = Query::parse(query("example.org", Rtype::A, udp_bytes)).ok().unwrap();
+            let response = Message::from_octets(query.pass_on(vec![0; length], is_udp)).unwrap();
+            let is_shorter = response.as_slice().len() < length;
+            assert_eq!((response.header().tc(), is_shorter), (is_truncated, is_truncated));
         }
     }
 

@@ -16,6 +16,8 @@ const DELETE: u16 = SUBSYSTEM | 2;
 
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
+const STATUS: u16 = 3;
+const PROTOCOL_INFO: u16 = 4;
 const ID: u16 = 12;
 const FILTER: u16 = 25;
 
@@ -30,6 +32,17 @@ pub(in crate::network) struct Flow {
     pub(in crate::network) destination: SocketAddr,
     /// The address and port that answers.
     pub(in crate::network) endpoint: SocketAddr,
+    pub(in crate::network) state: FlowState,
+}
+
+/// Stage of a tracked connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::network) enum FlowState {
+    /// The caller has not responded to a reply: the kernel's flag `ASSURED` is not set.
+    Unconfirmed,
+    Open,
+    /// Both ends have closed a TCP connection, or one has reset it.
+    Closed,
 }
 
 /// Hands each connection that has ports to `take`, and keeps none in memory.
@@ -111,7 +124,22 @@ fn read_flow(body: &[u8]) -> Option<Flow> {
         source,
         destination,
         endpoint,
+        state: read_state(body),
     })
+}
+
+fn read_state(body: &[u8]) -> FlowState {
+    const ASSURED: u8 = 1 << 2;
+    const TCP_LAST_ACK: u8 = 6;
+    const TCP_CLOSE: u8 = 8;
+    let low_bits = attribute(body, STATUS).and_then(<[u8]>::last);
+    if low_bits.is_none_or(|bits| bits & ASSURED == 0) {
+        return FlowState::Unconfirmed;
+    }
+    match attribute(body, PROTOCOL_INFO).and_then(|info| attribute(attribute(info, 1)?, 1)) {
+        Some([TCP_LAST_ACK..=TCP_CLOSE]) => FlowState::Closed,
+        _ => FlowState::Open,
+    }
 }
 
 /// Reads one direction: protocol, source, destination.

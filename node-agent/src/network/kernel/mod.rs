@@ -7,7 +7,7 @@ mod nftables;
 mod socket;
 mod typeof_note;
 
-pub(super) use conntrack::{Flow, end_flows, list_flows};
+pub(super) use conntrack::{Flow, FlowState, end_flows, list_flows};
 pub(super) use foreign::{StoppingChain, stopping_chains};
 
 use std::collections::BTreeSet;

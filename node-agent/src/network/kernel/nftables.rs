@@ -336,6 +336,13 @@ const EQUAL: u32 = 0;
 const NOT_EQUAL: u32 = 1;
 const AT_MOST: u32 = 3;
 const AT_LEAST: u32 = 5;
+// Results and flags of `fib` expressions, and the type of a route to this machine.
+const ROUTE_INTERFACE: u32 = 1;
+const ROUTE_TYPE: u32 = 3;
+const ROUTE_TO_SOURCE: u32 = 1;
+const ROUTE_TO_DESTINATION: u32 = 1 << 1;
+const ROUTE_BY_ARRIVING_INTERFACE: u32 = 1 << 3;
+const ROUTE_LOCAL: u32 = 2;
 // Keys of `ct` expressions (`enum nft_ct_keys`).
 const CONNECTION_STATE: u32 = 0;
 const CONNECTION_STATUS: u32 = 2;
@@ -403,15 +410,8 @@ impl Expressions<'_, '_> {
             }
             Match::Redirected => self.connection(CONNECTION_STATUS, STATUS_REDIRECTED),
             Match::ToThisMachine => {
-                const ADDRESS_TYPE: u32 = 3;
-                const OF_DESTINATION: u32 = 1 << 1;
-                const LOCAL: u32 = 2;
-                self.add("fib", |fib| {
-                    fib.number(1, REGISTER);
-                    fib.number(2, ADDRESS_TYPE);
-                    fib.number(3, OF_DESTINATION);
-                });
-                self.compare(EQUAL, &LOCAL.to_ne_bytes());
+                self.route(ROUTE_TYPE, ROUTE_TO_DESTINATION);
+                self.compare(EQUAL, &ROUTE_LOCAL.to_ne_bytes());
             }
             Match::Answered => self.listener(),
             Match::OpenedTo(address) => self.opened_to(*address),
@@ -437,7 +437,17 @@ impl Expressions<'_, '_> {
                 self.meta(META_INTERFACE_GROUP);
                 self.compare(EQUAL, &crate::network::POD_INTERFACE_GROUP.to_ne_bytes());
             }
-            Match::NoWayBack => self.no_way_back(),
+            Match::NoWayBack => {
+                self.route(ROUTE_INTERFACE, ROUTE_TO_SOURCE | ROUTE_BY_ARRIVING_INTERFACE);
+                self.compare(EQUAL, &0_u32.to_ne_bytes());
+            }
+            Match::Unreachable => {
+                // The kernel names no interface for a local address either.
+                self.route(ROUTE_TYPE, ROUTE_TO_DESTINATION);
+                self.compare(NOT_EQUAL, &ROUTE_LOCAL.to_ne_bytes());
+                self.route(ROUTE_INTERFACE, ROUTE_TO_DESTINATION);
+                self.compare(EQUAL, &0_u32.to_ne_bytes());
+            }
             Match::Marked(bits) => {
                 self.meta(META_MARK);
                 self.mask(*bits, 0);
@@ -460,17 +470,13 @@ impl Expressions<'_, '_> {
         self.compare(EQUAL, &[0]);
     }
 
-    /// Requires that the way back to the source is another interface than the packet's.
-    fn no_way_back(&mut self) {
-        const INTERFACE: u32 = 1;
-        const OF_SOURCE: u32 = 1;
-        const BY_ARRIVING_INTERFACE: u32 = 1 << 3;
+    /// Loads a property of the route that `flags` choose.
+    fn route(&mut self, property: u32, flags: u32) {
         self.add("fib", |fib| {
             fib.number(1, REGISTER);
-            fib.number(2, INTERFACE);
-            fib.number(3, OF_SOURCE | BY_ARRIVING_INTERFACE);
+            fib.number(2, property);
+            fib.number(3, flags);
         });
-        self.compare(EQUAL, &0_u32.to_ne_bytes());
     }
 
     fn opened_to(&mut self, address: std::net::IpAddr) {

@@ -850,11 +850,16 @@ fn tunnel_rules(shape: &Shape, hook: Hook) -> Vec<Rule> {
     rules.collect()
 }
 
-/// Ends packets for services that were not redirected.
+/// Ends packets for services that were not redirected, and those of connections to former pods.
 fn refuse_rules(shape: &Shape) -> Vec<Rule> {
     let done = [Match::KnownConnection, Match::Redirected];
     let mut rules: Vec<Rule> = done.map(|condition| Rule::new([condition], Action::Return)).into();
     rules.extend(dns_rules(shape));
+    // After a loss of power, callers still have connections to former pods. They would ignore ICMP, and wait for 15 minutes.
+    rules.extend(shape.local_pod_cidrs.iter().map(|pods| {
+        let matches = [to(*pods, false), Match::MidStream, Match::Unreachable];
+        Rule::new(matches, Action::Reset).comment("connections to a pod that is gone")
+    }));
     rules.extend(refuse(&front_in("refused"), "no endpoint"));
     rules.push(Rule::new([front_in("dropped")], Action::Drop).comment("no endpoint on this node"));
     let to_one_of = |set: &str| Match::In {

@@ -275,6 +275,8 @@ pub(crate) enum Match {
     FromPod,
     /// The interface at which the packet arrived does not lead to its source address.
     NoWayBack,
+    /// The destination is not this machine, and no route leads to it.
+    Unreachable,
     /// All of these bits of the packet's mark are set.
     Marked(u32),
     /// The packet's mark is not 0.

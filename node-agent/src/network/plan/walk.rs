@@ -247,9 +247,12 @@ impl Flow<'_> {
             }
             Match::Protocol(protocol) => self.packet.protocol == *protocol,
             Match::Ports(first, last) => (*first..=*last).contains(&self.packet.destination.port()),
-            Match::KnownConnection | Match::MidStream | Match::Undelivered(_) | Match::FromPod | Match::NoWayBack => {
-                false
-            }
+            Match::KnownConnection
+            | Match::MidStream
+            | Match::Undelivered(_)
+            | Match::FromPod
+            | Match::NoWayBack
+            | Match::Unreachable => false,
             Match::Redirected => self.is_redirected,
             Match::ToThisMachine => self.machine.addresses.contains(&self.packet.destination.ip()),
             Match::Answered => self.machine.listeners.contains(&self.packet.destination),
