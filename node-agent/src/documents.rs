@@ -137,6 +137,7 @@ mod tests {
     use super::*;
     use crate::runtime::fake::FakeRuntime;
     use crate::usage::Measurement;
+    use crate::usage::measurer::Measurer;
     use crate::usage::operations::OperationCounts;
     use std::sync::Arc;
     use tokio::sync::mpsc;
@@ -155,6 +156,8 @@ mod tests {
             files: watch::channel(Arc::default()).1,
             drivers: crate::plugins::Plugins::open(&crate::paths::Layout::new("/absent".into())).volumes,
             nodefs: "/".into(),
+            claims: Measurer::default(),
+            disks: Measurer::default(),
             operations: OperationCounts::default(),
         };
         Documents {

@@ -20,6 +20,8 @@ pub(crate) const OPERATION_BACKOFF_BASE: Duration = Duration::from_millis(500);
 pub(crate) const OPERATION_BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// Seconds between SIGTERM and SIGKILL if neither the pod nor its deletion sets a grace period.
 pub(crate) const TERMINATION_GRACE_DEFAULT_SECONDS: i64 = 30;
+/// Maximum grace period of a pod whose object is gone, in seconds. No quota counts such a pod, and its replacement may run.
+pub(crate) const REMOVED_GRACE_MAX_SECONDS: i64 = 30;
 /// Maximum grace period, in seconds.
 pub(crate) const TERMINATION_GRACE_MAX_SECONDS: i64 = 86_400;
 
@@ -177,10 +179,19 @@ pub(crate) const USAGE_PERIOD: Duration = Duration::from_secs(10);
 pub(crate) const CONTROL_GROUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Period for removing control groups of pods that the agent does not know.
 pub(crate) const CONTROL_GROUP_CHECK_PERIOD: Duration = Duration::from_secs(60);
-/// Maximum number of files of one volume that are measured.
+/// Maximum number of files of one volume, and of open files of one pod, that are measured. A pod with more ranks for eviction as if
+/// it used the whole disk.
 pub(crate) const MEASURED_ENTRIES_MAX: u64 = 1_000_000;
 /// Maximum number of directories within each other that are measured. Each needs two open files meanwhile.
 pub(crate) const MEASURED_DEPTH_MAX: usize = 128;
+/// Time for which the check for resource pressure waits for the measurement of one pod's files.
+pub(crate) const SURVEY_MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for which a request for metrics waits for the measurement of one volume or pod. Prometheus waits 10 s for the whole page.
+pub(crate) const DOCUMENT_MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time after which the next measurement starts beside one that has not ended.
+pub(crate) const MEASUREMENT_HEAD_START: Duration = Duration::from_millis(200);
+/// Time for which the result of a measurement that missed its deadline stays usable.
+pub(crate) const LATE_MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(120);
 /// Seconds between SIGTERM and SIGKILL for a pod that exceeds its disk limit.
 pub(crate) const EVICTION_GRACE_SECONDS: i64 = 1;
 /// Maximum size of a message on the assignment stream, in bytes.

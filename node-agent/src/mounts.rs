@@ -113,11 +113,19 @@ pub fn below(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Returns the paths in the text of `/proc/self/mountinfo`, in the order of mounting.
 fn mount_points(mountinfo: &[u8]) -> Vec<PathBuf> {
-    let lines = mountinfo.split(|byte| *byte == b'\n');
-    lines
-        .filter_map(|line| line.split(|byte| *byte == b' ').nth(MOUNTINFO_PATH))
-        .map(|path| PathBuf::from(std::ffi::OsString::from_vec(unescape(path))))
-        .collect()
+    mountinfo.split(|byte| *byte == b'\n').filter_map(mount_point).collect()
+}
+
+/// Reads the table of mounts line by line.
+pub(crate) fn lines() -> io::Result<impl Iterator<Item = io::Result<Vec<u8>>>> {
+    let table = io::BufReader::new(std::fs::File::open(MOUNTINFO)?);
+    Ok(io::BufRead::split(table, b'\n'))
+}
+
+/// Returns the path in a line of the table.
+pub(crate) fn mount_point(line: &[u8]) -> Option<PathBuf> {
+    let path = line.split(|byte| *byte == b' ').nth(MOUNTINFO_PATH)?;
+    Some(PathBuf::from(std::ffi::OsString::from_vec(unescape(path))))
 }
 
 /// Decodes octal escapes: the kernel writes spaces, line breaks and backslashes as `\` and three digits.

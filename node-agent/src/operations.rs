@@ -28,6 +28,7 @@ use crate::runtime::{PodIdentity, Runtime, RuntimeError, SandboxConfig};
 use crate::session::event_recorder::EventRecorder;
 use crate::usage::operations::OperationCounts;
 use crate::volume;
+use crate::volume::sub_path::SubPathWatch;
 use crate::volume::tokens::{PodTokens, Tokens};
 use permits::Permit;
 use std::net::IpAddr;
@@ -54,6 +55,7 @@ pub(crate) struct OperationContext {
     /// Control groups of the pods, unless they run as plain processes.
     pub(crate) groups: Option<PodGroups>,
     pub(crate) pulls: Pulls,
+    pub(crate) sub_paths: SubPathWatch,
     /// The cluster's network as the servers describe it.
     pub(crate) network: SharedNetwork,
     /// The node's pods as the network needs them.
@@ -279,7 +281,10 @@ impl OperationContext {
                 .remove_sandbox(&sandbox_id)
                 .await
                 .map_err(of_runtime("RemovePodSandboxError")),
-            Operation::ReleaseVolumes => self.release_volumes(&order.identity.uid, permit).await,
+            Operation::ReleaseVolumes => {
+                self.release_volumes(&order.identity.uid, permit).await?;
+                self.unmount_volumes(order.identity.uid).await
+            }
             Operation::RemoveData => {
                 let identity = order.identity.clone();
                 let removed = self.remove_data(order.identity, permit).await;
@@ -323,6 +328,15 @@ impl OperationContext {
         drop(permit);
         let released = self.plugins.volumes.release(uid).await;
         released.map_err(|message| failure("UnmountVolumeError", message))
+    }
+
+    /// Unmounts the volumes that the agent has mounted for a finished pod. Those in memory would keep their memory.
+    async fn unmount_volumes(&self, uid: String) -> Result<(), OrderFailure> {
+        let layout = self.layout.clone();
+        let unmounted = tokio::task::spawn_blocking(move || volume::unmount(&layout, &uid)).await;
+        unmounted
+            .unwrap_or_else(|error| Err(std::io::Error::other(error)))
+            .map_err(|error| failure("UnmountVolumeError", error.to_string()))
     }
 
     /// Removes everything that a pod has left after its sandbox.

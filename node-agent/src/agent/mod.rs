@@ -41,6 +41,7 @@ use crate::session::event_recorder::EventRecorder;
 use crate::session::identity::{IdentityStore, Validity};
 use crate::time::wall_now;
 use crate::usage::operations::OperationCounts;
+use crate::volume::sub_path::SubPathWatch;
 use crate::volume::tokens::Tokens;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::stat::Mode;
@@ -125,16 +126,10 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
         () = config.switcher.leaving() => Ok(()),
         started = work => {
             let started = started?;
-            let left = async {
-                config.switcher.leaving().await;
-                started.permits.drain().await;
-            };
             tokio::select! {
                 () = supervise(started.containerd) => Ok(()),
                 () = connect_pods(started.pod_network, started.network, &started.events) => Ok(()),
-                () = started.driver.run(shutdown) => Ok(()),
-                // Unlike a signal, this never ends the pods.
-                () = left => Ok(()),
+                () = started.driver.run(shutdown, &config.switcher) => Ok(()),
             }
         }
     }
@@ -170,7 +165,6 @@ async fn supervise(containerd: Option<Containerd>) {
 
 struct Started {
     driver: driver::Driver,
-    permits: Permits,
     containerd: Option<Containerd>,
     pod_network: Option<PodNetwork>,
     network: SharedNetwork,
@@ -272,16 +266,16 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
         on_signal: config.ends_pods_on_stop,
     };
     let pulls = prepare_pulls(config, &layout, runtime.as_ref()).await?;
-    let permits = Permits::default();
     let context = OperationContext {
         runtime,
         journals,
         layout,
         node: Arc::new(facts),
         events: events.clone(),
-        permits: permits.clone(),
+        permits: Permits::default(),
         groups,
         pulls,
+        sub_paths: SubPathWatch::default(),
         network: network.clone(),
         local_pods,
         policies,
@@ -296,7 +290,6 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
     }
     Ok(Started {
         driver,
-        permits,
         containerd,
         pod_network,
         network,
@@ -492,12 +485,13 @@ async fn prepare_pulls(config: &AgentConfig, layout: &Layout, runtime: &dyn Runt
 
 /// Imports the operator's image archives.
 async fn import_operator_images(config: &AgentConfig, layout: &Layout, runtime: &dyn Runtime) {
+    let records = PullRecords::open(layout.pull_records());
     if let Some(directory) = &config.image_dir {
-        import_images(runtime, directory).await;
+        import_images(runtime, &records, directory).await;
     }
     let bundled = layout.root().join("images");
     if bundled.is_dir() {
-        import_images(runtime, &bundled).await;
+        import_images(runtime, &records, &bundled).await;
     }
 }
 

@@ -185,6 +185,12 @@ impl PodState {
         self.is_assigned && !self.is_over() && !self.awaits_admission() && self.observed.ended_by_node.is_none()
     }
 
+    /// Returns true for a pod that the node measures and can evict. A pod that is deleted by force still runs for a while.
+    pub(in crate::agent) fn is_evictable(&self) -> bool {
+        let runs = self.observed.containers.iter().any(may_run);
+        self.takes_room() || (runs && self.observed.ended_by_node.is_none())
+    }
+
     /// Returns true until the pod's containers have ended and its status says so. The runtime can show their end before the
     /// operation that stops them returns.
     pub(in crate::agent) fn delays_shutdown(&self) -> bool {
@@ -210,6 +216,9 @@ impl PodState {
             (true, _) if !self.is_deleted() => Goal::Run,
             // Stop nothing before the first complete assignment set. Manifests are known from the start.
             (false, false) if !self.observed.journal.is_static => Goal::Run,
+            (false, true) if !self.observed.journal.is_static => Goal::End {
+                grace_seconds: grace_seconds(self.pod.as_ref()).min(limits::REMOVED_GRACE_MAX_SECONDS),
+            },
             _ => Goal::End {
                 grace_seconds: grace_seconds(self.pod.as_ref()),
             },
@@ -221,11 +230,13 @@ impl PodState {
     pub(in crate::agent) fn abort_before_end(&mut self, is_world_complete: bool, now: Tick) -> bool {
         let observed = &self.observed;
         let is_over = observed.ended_by_node.is_some() || observed.journal.finished.is_some();
-        if !is_over && self.goal(is_world_complete) == Goal::Run {
-            return false;
-        }
+        let seconds = match self.goal(is_world_complete) {
+            Goal::End { grace_seconds } => grace_seconds,
+            Goal::Run if is_over => grace_seconds(self.pod.as_ref()),
+            Goal::Run => return false,
+        };
         let began = observed.journal.termination.map_or(now, |end| end.requested_at);
-        let kill_at = began.plus(allowed_grace(observed, grace_seconds(self.pod.as_ref())));
+        let kill_at = began.plus(allowed_grace(observed, seconds));
         let specs = self.pod.iter().map(spec_of);
         let has_start_hook = specs
             .flat_map(|spec| spec.containers.iter().chain(&spec.init_containers))
@@ -711,6 +722,21 @@ mod tests {
             assert!(state.abort_before_end(true, Tick::default()));
             assert!(state.busy.is_empty());
         }
+    }
+
+    #[test]
+    fn a_pod_that_is_deleted_by_force_ends_soon_and_can_be_evicted() {
+        let mut state = adopted(&Container::default(), "c");
+        let spec = state.pod.as_mut().unwrap().spec.as_mut().unwrap();
+        spec.termination_grace_period_seconds = Some(3_600);
+        state.is_assigned = false;
+        let grace_seconds = limits::REMOVED_GRACE_MAX_SECONDS;
+        assert_eq!(state.goal(true), Goal::End { grace_seconds });
+        assert!(state.is_evictable());
+        state.observed.journal.is_static = true;
+        assert_eq!(state.goal(true), Goal::End { grace_seconds: 3_600 });
+        state.observed.containers[0].state = ContainerState::Exited;
+        assert!(!state.is_evictable());
     }
 
     #[test]

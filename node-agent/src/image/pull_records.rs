@@ -2,7 +2,7 @@
 //!
 //! An image that is not recorded was on the node before, or was imported, and serves every pod, as in Kubernetes.
 
-use super::{RegistryCredentials, normalise, repository_of};
+use super::{ImageError, RegistryCredentials, normalise, repository_of};
 use crate::paths::replace_file;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -80,7 +80,7 @@ impl PullRecords {
     /// Returns true if every pod may use an image that is on the node.
     pub(crate) fn is_open(&self, id: &str, image: &str) -> bool {
         let content = self.content();
-        let name = normalise(image).unwrap_or_default();
+        let name = runtime_name(image).unwrap_or_default();
         match content.images.get(id) {
             Some(names) => names.get(repository_of(&name)).is_some_and(|access| access.anyone),
             None => !content.unfinished.contains(&name),
@@ -90,7 +90,7 @@ impl PullRecords {
     /// Returns true if one of these credentials has pulled the image before.
     pub(crate) fn allows(&self, id: &str, image: &str, credentials: &[&RegistryCredentials]) -> bool {
         let content = self.content();
-        let name = normalise(image).unwrap_or_default();
+        let name = runtime_name(image).unwrap_or_default();
         let access = content.images.get(id).and_then(|names| names.get(repository_of(&name)));
         access.is_some_and(|access| {
             credentials
@@ -99,9 +99,27 @@ impl PullRecords {
         })
     }
 
+    /// Records an image that is on the node without a record, before a pull of one of its names starts. The pull may never end, and
+    /// must not take the image from other pods. `names` are all that the image has on the node.
+    pub(crate) fn keep_open(&self, id: &str, names: &[String], image: &str) {
+        let Ok(name) = runtime_name(image) else { return };
+        self.change(|content| {
+            let is_being_pulled = names
+                .iter()
+                .chain([&name])
+                .any(|name| content.unfinished.contains(name));
+            if !is_being_pulled && !content.images.contains_key(id) {
+                let accesses = content.images.entry(id.to_owned()).or_default();
+                for name in names.iter().chain([&name]) {
+                    accesses.entry(repository_of(name).to_owned()).or_default().anyone = true;
+                }
+            }
+        });
+    }
+
     /// Notes that a pull with a pull secret starts.
     pub(crate) fn begin(&self, image: &str) {
-        if let Ok(name) = normalise(image) {
+        if let Ok(name) = runtime_name(image) {
             self.change(|content| {
                 content.unfinished.insert(name);
             });
@@ -110,7 +128,7 @@ impl PullRecords {
 
     /// Notes that a pull with a pull secret failed.
     pub(crate) fn abandon(&self, image: &str) {
-        let name = normalise(image).unwrap_or_default();
+        let name = runtime_name(image).unwrap_or_default();
         self.change(|content| {
             content.unfinished.remove(&name);
         });
@@ -118,7 +136,7 @@ impl PullRecords {
 
     /// Notes that a user has imported an image. It serves every pod, even if a private image has the same content.
     pub(crate) fn note_import(&self, id: &str, image: &str) {
-        let Ok(name) = normalise(image) else { return };
+        let Ok(name) = runtime_name(image) else { return };
         self.change(|content| {
             content.unfinished.remove(&name);
             if let Some(names) = content.images.get_mut(id) {
@@ -129,7 +147,7 @@ impl PullRecords {
 
     /// Notes a successful pull. `names` are all that the image has on the node.
     pub(crate) fn finish(&self, id: &str, names: &[String], image: &str, tried: &Tried<'_>) {
-        let Ok(name) = normalise(image) else { return };
+        let Ok(name) = runtime_name(image) else { return };
         self.change(|content| {
             let is_new = !content.images.contains_key(id);
             let accesses = content.images.entry(id.to_owned()).or_default();
@@ -153,6 +171,16 @@ impl PullRecords {
     pub(crate) fn retain(&self, ids: &BTreeSet<String>) {
         self.change(|content| content.images.retain(|id, _| ids.contains(id)));
     }
+}
+
+/// Returns the full name under which the runtime stores an image. The default registry has several spellings.
+fn runtime_name(image: &str) -> Result<String, ImageError> {
+    let name = normalise(image)?;
+    Ok(match name.split_once('/') {
+        Some(("docker.io" | "index.docker.io", path)) if path.contains('/') => format!("docker.io/{path}"),
+        Some(("docker.io" | "index.docker.io", path)) => format!("docker.io/library/{path}"),
+        _ => name,
+    })
 }
 
 fn digest(credentials: &RegistryCredentials) -> String {
@@ -193,6 +221,18 @@ mod tests {
         records.begin("a.b/other:1");
         records.abandon("a.b/other:1");
         assert!(records.is_open("other", "a.b/other:1"));
+    }
+
+    #[test]
+    fn another_spelling_of_the_registry_opens_no_image() {
+        let (records, ann) = (PullRecords::default(), user("ann"));
+        let (written, stored) = ("index.docker.io/shop/web:1", "docker.io/shop/web:1");
+        records.begin(written);
+        assert!(!records.is_open("id", stored));
+        records.keep_open("id", &names(&[stored]), "shop/web@sha256:1");
+        records.finish("id", &names(&[stored]), written, &Tried::BySecret(&ann));
+        assert!(!records.is_open("id", stored) && !records.is_open("id", written));
+        assert!(records.allows("id", written, &[&ann]));
     }
 
     #[test]

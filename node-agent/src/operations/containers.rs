@@ -10,7 +10,7 @@ use crate::pod::hosts;
 use crate::pod::machine::{grace_seconds, is_sidecar};
 use crate::pod::spec::spec_of;
 use crate::runtime::{ContainerConfig, ImageUser, SandboxConfig, Security, SecurityProfile};
-use crate::volume::{self, sub_path::Mounted};
+use crate::volume;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl OperationContext {
             self.resolve_variables(order, &mut container).await?;
             self.resolve_sub_paths(order, container).await
         };
-        let (mut container, mounted) = match resolved.await {
+        let mut container = match resolved.await {
             Ok(resolved) => resolved,
             Err(failure) => return Err(self.not_created(order, &name, failure).await),
         };
@@ -86,24 +86,16 @@ impl OperationContext {
             let created = self.runtime.create_container(sandbox_id, sandbox, &container).await;
             created.map_err(of_runtime("CreateContainerError"))
         };
-        let mut run = std::pin::pin!(async {
-            let id = match made.await {
-                Ok(id) => id,
-                Err(failure) => return Err(self.not_created(order, &name, failure).await),
-            };
-            let message = format!("Created container: {name}");
-            self.tell_of(order, &name, PodEvent::normal("Created", message));
-            if let Err(error) = self.layout.logs().link(&order.identity, (&name, attempt), &id) {
-                tracing::warn!(pod = %order.identity, %error, "log collectors will not find the container's log");
-            }
-            self.start_container(order, &id, &name, permit).await
-        });
-        // The pod decides how long its start takes: it can mount a pipe as `/etc/passwd`.
-        tokio::select! {
-            outcome = &mut run => return outcome,
-            () = mounted.too_deep() => self.release_sub_paths(order, &name).await,
+        let id = match made.await {
+            Ok(id) => id,
+            Err(failure) => return Err(self.not_created(order, &name, failure).await),
+        };
+        let message = format!("Created container: {name}");
+        self.tell_of(order, &name, PodEvent::normal("Created", message));
+        if let Err(error) = self.layout.logs().link(&order.identity, (&name, attempt), &id) {
+            tracing::warn!(pod = %order.identity, %error, "log collectors will not find the container's log");
         }
-        run.await
+        self.start_container(order, &id, &name, permit).await
     }
 
     /// Cleans up after a container that could not be created, and reports the failure.
@@ -237,13 +229,13 @@ impl OperationContext {
         &self,
         order: &Order,
         mut container: ContainerConfig,
-    ) -> Result<(ContainerConfig, Mounted), OrderFailure> {
+    ) -> Result<ContainerConfig, OrderFailure> {
         if container
             .mounts
             .iter()
             .all(|mount| mount.sub_path.as_os_str().is_empty())
         {
-            return Ok((container, Mounted::default()));
+            return Ok(container);
         }
         let unusable = |error: &dyn std::fmt::Display| {
             let message = format!("a subPath cannot be used: {error}");
@@ -251,9 +243,12 @@ impl OperationContext {
         };
         let directory = self.layout.pod(&order.identity.uid);
         let directory = directory.map_err(|error| unusable(&error))?;
-        let is_isolated = self.node.isolates_files();
+        let (is_isolated, watch) = (self.node.isolates_files(), self.sub_paths.clone());
         let resolved = tokio::task::spawn_blocking(move || {
-            volume::sub_path::resolve(&mut container, &directory, is_isolated).map(|mounted| (container, mounted))
+            let resolved = volume::sub_path::resolve(&mut container, &directory, is_isolated);
+            // This thread goes on if the start is aborted.
+            watch.wake();
+            resolved.map(|()| container)
         });
         let resolved = resolved.await.map_err(|error| unusable(&error))?;
         resolved.map_err(|error| unusable(&error))

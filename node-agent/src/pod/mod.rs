@@ -259,7 +259,7 @@ pub(crate) enum Operation {
     },
     /// Remove a stopped sandbox.
     RemoveSandbox { sandbox_id: String },
-    /// Give the volumes of a finished pod back to their storage drivers, so that other nodes can have them.
+    /// Unmount the volumes of a finished pod, so that other nodes can have those of storage drivers, and other pods its memory.
     ReleaseVolumes,
     /// Remove the pod's volumes and logs.
     RemoveData,

@@ -532,6 +532,22 @@ fn a_finished_pod_gives_its_volumes_back() {
 }
 
 #[test]
+fn a_finished_pod_gives_the_memory_of_its_volumes_back() {
+    let mut source = VolumeSource::default();
+    source.empty_dir.get_or_insert_default().medium = "Memory".to_owned();
+    let mut pod = mk_pod("Never", vec![mk_container("main")]);
+    pod.spec.as_mut().unwrap().volumes = vec![Volume {
+        name: "cache".to_owned(),
+        volume_source: Some(source),
+    }];
+    let mut world = World::new(pod);
+    world.node.runtime_name = "containerd".to_owned();
+    world.settle();
+    world.exit("main", 0);
+    assert_eq!(world.settle(), ["stop sandbox", "release volumes"]);
+}
+
+#[test]
 fn a_container_restarts_while_a_volume_cannot_be_updated() {
     let mut world = World::new(mk_pod("Always", vec![mk_container("main")]));
     let failed = |world: &World| {

@@ -1,12 +1,14 @@
 //! Chooses images to remove: the longest unused ones first. Pure.
 
+use crate::image::{PAUSE_IMAGE, repository_of};
 use crate::limits;
 use crate::runtime::{ContainerInfo, ImageInfo};
 use crate::time::Tick;
 use std::collections::BTreeMap;
 
-/// Marks in the names of the image that holds a pod's namespaces.
-const PAUSE_MARKS: [&str; 2] = ["/pause:", "/pause@"];
+/// Repositories of the images that hold a pod's namespaces, beside the agent's own. A part of a name is not enough, because any
+/// user can choose it for a large image. The runtime pulls other such images again.
+const PAUSE_REPOSITORIES: [&str; 2] = ["registry.k8s.io/pause", "k8s.gcr.io/pause"];
 
 /// Remembers when each image was first seen and last used.
 #[derive(Debug, Default)]
@@ -29,7 +31,7 @@ fn is_image_of(container: &ContainerInfo, image: &ImageInfo) -> bool {
 /// Returns true for an image that a registry can provide again. An imported image has no digest.
 fn is_replaceable(image: &ImageInfo) -> bool {
     let mut names = image.names.iter().chain(&image.digests);
-    let is_pause = names.any(|name| PAUSE_MARKS.iter().any(|mark| name.contains(mark)));
+    let is_pause = names.any(|name| name == PAUSE_IMAGE || PAUSE_REPOSITORIES.contains(&repository_of(name)));
     !image.is_pinned && !is_pause && !image.digests.is_empty()
 }
 
@@ -158,6 +160,16 @@ mod tests {
         assert_eq!(removable(u64::MAX), ["old", "recent"]);
         assert_eq!(removable(100), ["old"]);
         assert_eq!(removable(0), [""; 0]);
+    }
+
+    #[test]
+    fn a_name_does_not_keep_the_image_of_a_user() {
+        assert!(is_replaceable(&image("pause")));
+        let own = ImageInfo {
+            names: vec![PAUSE_IMAGE.to_owned()],
+            ..image("copy")
+        };
+        assert!(!is_replaceable(&own));
     }
 
     #[test]

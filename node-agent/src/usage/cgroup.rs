@@ -84,6 +84,17 @@ impl ControlGroup {
     }
 }
 
+/// Returns the working set of a group, in bytes. `group` is its path in the hierarchies below `root`.
+pub(crate) fn memory_of_group(root: &Path, group: &Path) -> Option<u64> {
+    read_memory(&Place::V1(root.join("memory").join(group))).or_else(|| read_memory(&Place::V2(root.join(group))))
+}
+
+/// Returns the number of threads in a group. `group` is its path in the hierarchies below `root`.
+pub(crate) fn threads_of_group(root: &Path, group: &Path) -> Option<u64> {
+    let read = |hierarchy: &Path| number(&hierarchy.join(group).join("pids.current"));
+    read(&root.join("pids")).or_else(|| read(root))
+}
+
 /// Returns the container's directory for one controller. Each line of `groups` is `number:controllers:path`; in v2, number
 /// and controllers are `0` and empty.
 fn place(root: &Path, groups: &str, controller: &str, container_id: &str) -> Option<Place> {
@@ -160,6 +171,17 @@ pub(super) mod testing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_group_without_a_running_container_is_read_by_its_path() {
+        let directory = tempfile::tempdir().unwrap();
+        let (root, group) = (directory.path(), Path::new("pods/one"));
+        assert_eq!(memory_of_group(root, group), None);
+        testing::unified(root, "one", 0, 4_096);
+        std::fs::write(root.join("one/pids.current"), "7\n").unwrap();
+        assert_eq!(memory_of_group(root, Path::new("one")), Some(4_096));
+        assert_eq!(threads_of_group(root, Path::new("one")), Some(7));
+    }
 
     #[test]
     fn the_group_is_found_in_every_layout() {

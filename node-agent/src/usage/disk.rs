@@ -1,17 +1,22 @@
-//! Measures the disk space that pods use, and what file systems have left. Blocks, so call it in a blocking task.
+//! Measures the disk space that pods use, and what file systems have left. Blocks, so call it in a blocking task. A pod's
+//! paths can block for ever, so measure them with a [`Measurer`](super::measurer::Measurer).
 
+use crate::cgroups::GroupNames;
+use crate::convert::quantity_value;
 use crate::limits;
 use crate::paths::{Layout, join_component};
+use crate::pod::resources::{MILLI_PER_UNIT, QosClass};
 use crate::pod::spec::{TERMINATION_DIRECTORY, spec_of};
 use crate::pod::{References, hosts};
 use crate::pressure::storage::{self, PodDisk};
 use crate::pressure::{Signal, Supplies, Supply};
 use crate::runtime::{ContainerInfo, DiskUse, PodIdentity};
 use crate::volume::persistent::{self, Place};
+use nix::sys::statfs::{OVERLAYFS_SUPER_MAGIC, statfs};
 use nix::sys::statvfs::statvfs;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, Statx, StatxFlags};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -31,6 +36,8 @@ pub(crate) struct PodFiles {
     volumes: BTreeMap<String, PathBuf>,
     /// Volumes of claims: name, claim and path.
     pub(crate) claims: Vec<(String, String, PathBuf)>,
+    /// Directories of the agent's volumes to which the pod can write, with their sizes in bytes.
+    local_claims: BTreeMap<PathBuf, u64>,
     /// The pod's own directory.
     directory: PathBuf,
     /// Logs, one directory for each container.
@@ -39,6 +46,8 @@ pub(crate) struct PodFiles {
     containers: BTreeMap<String, String>,
     /// Ids of the containers' sandboxes.
     sandboxes: BTreeSet<String>,
+    /// Path of the pod's control group.
+    pub(crate) group: PathBuf,
     /// The pod has a limit on its disk space.
     pub(crate) is_limited: bool,
 }
@@ -60,7 +69,7 @@ impl PodFiles {
         identity: &PodIdentity,
         pod: &Pod,
         containers: &[ContainerInfo],
-        (references, layout): (&References, &Layout),
+        (references, layout, groups): (&References, &Layout, &GroupNames),
     ) -> Option<Self> {
         let directory = layout.pod(&identity.uid).ok()?.join("volumes");
         let volumes = &spec_of(pod).volumes;
@@ -71,12 +80,23 @@ impl PodFiles {
             let has_files = !matches!(place, Place::Device(_));
             has_files.then(|| (volume.name.clone(), claim, place.path().to_owned()))
         });
+        let writable = volumes.iter().filter(|volume| !persistent::is_read_only(volume));
+        let local_claims = writable.filter_map(|volume| {
+            let claim = persistent::claim_name(&identity.name, volume)?;
+            let Ok(Place::Own(place)) = persistent::place_of(references, layout, identity, &claim) else {
+                return None;
+            };
+            let bound = persistent::bound_volume(references, &identity.namespace, &claim)?;
+            let size = bound.spec.as_ref()?.capacity.get("storage").and_then(quantity_value);
+            Some((place, u64::try_from(size.unwrap_or(0) / MILLI_PER_UNIT).unwrap_or(0)))
+        });
         Some(Self {
             pod: identity.clone(),
             volumes: own
                 .filter_map(|volume| Some((volume.name.clone(), join_component(&directory, &volume.name).ok()?)))
                 .collect(),
             claims: claims.collect(),
+            local_claims: local_claims.collect(),
             directory: layout.pod(&identity.uid).ok()?,
             logs: layout.logs().of_pod(identity).ok()?,
             containers: containers
@@ -87,6 +107,7 @@ impl PodFiles {
                 .iter()
                 .map(|container| container.sandbox_id.clone())
                 .collect(),
+            group: groups.pod(&identity.uid, QosClass::of(spec_of(pod))).path(),
             is_limited: storage::is_limited(pod),
         })
     }
@@ -114,7 +135,7 @@ impl PodFiles {
             }
         }
         let hosts = self.directory.join(hosts::FILE_NAME).symlink_metadata();
-        let hosts = hosts.map(|file| of_file(&file)).unwrap_or_default();
+        let hosts = hosts.map(|file| of_file(file.blocks())).unwrap_or_default();
         let sandboxes = self.sandboxes.iter().map(|id| of_runtime("sandboxes", id));
         PodDisk {
             volumes: volumes.map(|(name, place)| (name.clone(), used(place))).collect(),
@@ -122,6 +143,77 @@ impl PodFiles {
             shared: sandboxes.fold(hosts, DiskUse::plus),
         }
     }
+
+    /// Measures the use that [`Self::measure`] misses: deleted files that `processes` hold, local claims beyond their sizes, and
+    /// files beyond the limit of a scan. It is costly and partly an upper bound, so it only ranks pods for eviction.
+    pub(crate) fn measure_hidden(
+        &self,
+        measured: &PodDisk,
+        processes: &BTreeSet<i32>,
+        images: Option<&Path>,
+    ) -> DiskUse {
+        let device = |place: &Path| place.metadata().ok().map(|found| found.dev());
+        let watched = [Some(self.directory.as_path()), images];
+        let devices: Vec<u64> = watched.into_iter().flatten().filter_map(device).collect();
+        let all = all_in_use(&self.directory);
+        let mut scans = measured.volumes.values().chain(measured.containers.values());
+        if scans.any(|scan| is_cut_short(*scan)) {
+            return all;
+        }
+        let mut sum = deleted_files(processes, &devices).unwrap_or(all);
+        for (place, size_bytes) in &self.local_claims {
+            if device(place).is_some_and(|found| devices.contains(&found)) {
+                let scan = used(place);
+                let mut claim = if is_cut_short(scan) { all } else { scan };
+                claim.bytes = claim.bytes.saturating_sub(*size_bytes);
+                sum = sum.plus(claim);
+            }
+        }
+        sum
+    }
+}
+
+fn is_cut_short(scan: DiskUse) -> bool {
+    scan.inodes >= limits::MEASURED_ENTRIES_MAX
+}
+
+/// Returns all that is in use on the file system of a path.
+pub(crate) fn all_in_use(place: &Path) -> DiskUse {
+    let system = FileSystem::at(place).unwrap_or_default();
+    DiskUse {
+        bytes: system.capacity_bytes.saturating_sub(system.available_bytes),
+        inodes: system.inodes.saturating_sub(system.inodes_free),
+    }
+}
+
+/// Returns the space of the deleted files that processes have open or mapped, on one of `devices` or in a container's root file
+/// system. Returns `None` if they hold more than [`limits::MEASURED_ENTRIES_MAX`] files.
+fn deleted_files(processes: &BTreeSet<i32>, devices: &[u64]) -> Option<DiskUse> {
+    let lists = processes
+        .iter()
+        .flat_map(|process| ["fd", "map_files"].map(|list| format!("/proc/{process}/{list}")));
+    let links = lists
+        .filter_map(|list| std::fs::read_dir(list).ok())
+        .flatten()
+        .flatten();
+    let (mut sum, mut seen) = (DiskUse::default(), BTreeSet::new());
+    for (count, link) in (0_u64..).zip(links) {
+        if count >= limits::MEASURED_ENTRIES_MAX {
+            return None;
+        }
+        let link = link.path();
+        // The flag avoids a wait for the server of a network file system.
+        let found = rustix::fs::statx(CWD, &link, AtFlags::STATX_DONT_SYNC, StatxFlags::BASIC_STATS);
+        let Some(file) = found.ok().filter(|file| file.stx_nlink == 0) else {
+            continue;
+        };
+        let device = device_of(&file);
+        let is_in_root = || statfs(&link).is_ok_and(|system| system.filesystem_type() == OVERLAYFS_SUPER_MAGIC);
+        if seen.insert((device, file.stx_ino)) && (devices.contains(&device) || is_in_root()) {
+            sum = sum.plus(of_file(file.stx_blocks));
+        }
+    }
+    Some(sum)
 }
 
 /// Returns the disk space of a directory and everything below it on the same file system. Does not follow links, and ignores
@@ -133,11 +225,11 @@ pub(crate) fn used(place: &Path) -> DiskUse {
     let Ok(root) = place.symlink_metadata() else {
         return sum;
     };
-    if !add_below(place, (root.dev(), 0), &mut sum) {
-        let system = FileSystem::at(place).unwrap_or_default();
-        sum.bytes = system.capacity_bytes.saturating_sub(system.available_bytes);
+    if add_below(place, (root.dev(), 0), &mut sum) {
+        sum
+    } else {
+        all_in_use(place)
     }
-    sum
 }
 
 /// Adds the entries of a directory. Returns false if some are too deep.
@@ -153,23 +245,32 @@ fn add_below(directory: &Path, (device, depth): (u64, usize), sum: &mut DiskUse)
     // This path stays short at every depth, and leads through no link that a container has made meanwhile.
     let entries = std::fs::read_dir(format!("/proc/self/fd/{}", opened.as_raw_fd()));
     for entry in entries.into_iter().flatten().flatten() {
-        if sum.inodes >= limits::MEASURED_ENTRIES_MAX {
+        if is_cut_short(*sum) {
             break;
         }
-        let Some(metadata) = entry.metadata().ok().filter(|metadata| metadata.dev() == device) else {
+        // The entry can be the mount point of a file system that does not respond.
+        let flags = AtFlags::STATX_DONT_SYNC | AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
+        let found = rustix::fs::statx(&opened, entry.file_name(), flags, StatxFlags::BASIC_STATS);
+        let Some(file) = found.ok().filter(|file| device_of(file) == device) else {
             continue;
         };
-        *sum = sum.plus(of_file(&metadata));
-        if metadata.is_dir() && !add_below(&entry.path(), (device, depth + 1), sum) {
+        *sum = sum.plus(of_file(file.stx_blocks));
+        if FileType::from_raw_mode(file.stx_mode.into()) == FileType::Directory
+            && !add_below(&entry.path(), (device, depth + 1), sum)
+        {
             return false;
         }
     }
     true
 }
 
-fn of_file(metadata: &Metadata) -> DiskUse {
+fn device_of(file: &Statx) -> u64 {
+    rustix::fs::makedev(file.stx_dev_major, file.stx_dev_minor)
+}
+
+fn of_file(blocks: u64) -> DiskUse {
     DiskUse {
-        bytes: metadata.blocks().saturating_mul(BLOCK_BYTES),
+        bytes: blocks.saturating_mul(BLOCK_BYTES),
         inodes: 1,
     }
 }
@@ -255,6 +356,55 @@ mod tests {
             }
             assert!(used(directory.path()).bytes >= SIZE as u64, "{depth}");
         }
+    }
+
+    #[test]
+    fn a_deleted_file_counts_once_while_a_process_holds_it() {
+        const SIZE: usize = 1 << 20;
+        let directory = tempfile::tempdir().unwrap();
+        let place = directory.path().join("data");
+        std::fs::write(&place, vec![7; SIZE]).unwrap();
+        let mut holder = std::process::Command::new("sleep")
+            .arg("60")
+            .stdin(File::open(&place).unwrap())
+            .stdout(File::open(&place).unwrap())
+            .stderr(std::process::Stdio::null())
+            .spawn()
+            .unwrap();
+        let files = PodFiles {
+            directory: directory.path().to_owned(),
+            ..PodFiles::default()
+        };
+        let processes = BTreeSet::from([i32::try_from(holder.id()).unwrap()]);
+        let hidden = || files.measure_hidden(&PodDisk::default(), &processes, None).bytes / SIZE as u64;
+        let before = hidden();
+        std::fs::remove_file(&place).unwrap();
+        let after = hidden();
+        holder.kill().unwrap();
+        holder.wait().unwrap();
+        assert_eq!((before, after), (0, 1));
+    }
+
+    #[test]
+    fn a_claim_counts_beyond_its_size_and_a_scan_that_was_cut_short_hides_nothing() {
+        const SIZE: usize = 1 << 20;
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("data"), vec![7; 3 * SIZE]).unwrap();
+        let hidden = |size: u64, inodes: u64| {
+            let files = PodFiles {
+                directory: directory.path().to_owned(),
+                local_claims: [(directory.path().to_owned(), size * SIZE as u64)].into(),
+                ..PodFiles::default()
+            };
+            let measured = PodDisk {
+                volumes: [("cache".to_owned(), DiskUse { bytes: 0, inodes })].into(),
+                ..PodDisk::default()
+            };
+            files.measure_hidden(&measured, &BTreeSet::new(), None).bytes / SIZE as u64
+        };
+        assert_eq!(hidden(1, 0), 2);
+        assert_eq!(hidden(4, limits::MEASURED_ENTRIES_MAX - 1), 0);
+        assert!(hidden(4, limits::MEASURED_ENTRIES_MAX) >= 3);
     }
 
     #[test]

@@ -8,12 +8,14 @@ mod cgroup;
 pub(crate) mod disk;
 mod figures;
 mod machine;
+pub(crate) mod measurer;
 pub(crate) mod monitor;
 pub(crate) mod operations;
 mod rate;
 mod summary;
 mod text;
 
+pub(crate) use self::cgroup::{memory_of_group, threads_of_group};
 pub(crate) use machine::{memory, processes};
 
 use self::cgroup::ControlGroup;

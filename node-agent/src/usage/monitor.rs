@@ -5,13 +5,15 @@
 
 use super::disk::{FileSystem, PodFiles};
 use super::figures::{Figures, InterfaceFigures, MemoryFigures, interfaces};
+use super::measurer::Measurer;
 use super::operations::OperationCounts;
 use super::{MeasuredContainer, Measurement, Source, agent_text, machine, summary, text};
+use crate::limits::DOCUMENT_MEASUREMENT_TIMEOUT;
 use crate::plugins::csi::CsiVolumes;
 use crate::pressure::storage::PodDisk;
-use crate::runtime::{DiskUse, PodIdentity, Runtime};
+use crate::runtime::{PodIdentity, Runtime};
 use crate::time::{Moment, wall_now};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -30,6 +32,10 @@ pub(crate) struct Monitor {
     pub(crate) drivers: CsiVolumes,
     /// The agent's data directory.
     pub(crate) nodefs: PathBuf,
+    /// Measures the file systems of claims, by path.
+    pub(crate) claims: Measurer<PathBuf, Option<FileSystem>>,
+    /// Measures the files of pods, by uid.
+    pub(crate) disks: Measurer<String, PodDisk>,
     pub(crate) operations: OperationCounts,
 }
 
@@ -105,22 +111,17 @@ impl Monitor {
     }
 
     async fn read(&self, with_disks: bool) -> NodeFigures {
-        let (mut layers, mut images) = (BTreeMap::new(), None);
-        if with_disks {
-            layers = self.runtime.writable_layers().await.unwrap_or_default();
-            images = self.runtime.image_directory().await.ok().flatten();
-        }
         let (node, nodefs) = (self.node.clone(), self.nodefs.clone());
         let measured = self.measurements.borrow().clone();
-        let files = Arc::clone(&self.files.borrow());
-        let of_drivers = self.measured_by_drivers(&files).await;
+        let files = running(&self.files.borrow(), &measured);
+        let (mut disks, mut images) = (BTreeMap::new(), None);
+        if with_disks {
+            images = self.runtime.image_directory().await.ok().flatten();
+            disks = self.measure_disks(&files, images.as_deref()).await;
+        }
+        let systems = self.measure_claims(&files).await;
         let read = move || NodeFigures {
-            pods: pods(
-                &measured,
-                (&files, &of_drivers),
-                with_disks.then_some(&layers),
-                images.as_deref(),
-            ),
+            pods: pods(&measured, (&files, &systems), &disks),
             nodefs: FileSystem::at(&nodefs),
             imagefs: images.and_then(|place| FileSystem::at(&place)),
             nanocores: measured.node_nanocores,
@@ -140,12 +141,52 @@ async fn with_process(mut page: String) -> Vec<u8> {
     page.into_bytes()
 }
 
-/// File systems that storage drivers have measured, by path.
-type DriverFileSystems = BTreeMap<PathBuf, FileSystem>;
+/// Returns the files of the pods that have a running container.
+fn running(files: &[PodFiles], measured: &Measurement) -> Vec<PodFiles> {
+    let containers = measured.containers.iter();
+    let uids: BTreeSet<&String> = containers.map(|container| &container.info.pod.uid).collect();
+    files
+        .iter()
+        .filter(|files| uids.contains(&files.pod.uid))
+        .cloned()
+        .collect()
+}
+
+/// File systems of claims, by path.
+type FileSystems = BTreeMap<PathBuf, FileSystem>;
 
 impl Monitor {
+    /// Measures the files of pods, by uid. Leaves out those that take too long.
+    async fn measure_disks(&self, files: &[PodFiles], images: Option<&Path>) -> BTreeMap<String, PodDisk> {
+        let layers = Arc::new(self.runtime.writable_layers().await.unwrap_or_default());
+        let mut jobs = Vec::new();
+        for files in files {
+            let (files, layers, images) = (files.clone(), Arc::clone(&layers), images.map(Path::to_owned));
+            let uid = files.pod.uid.clone();
+            jobs.push((uid, move || files.measure(&layers, images.as_deref())));
+        }
+        self.disks.measure(jobs, DOCUMENT_MEASUREMENT_TIMEOUT).await
+    }
+
+    /// Measures the volumes of claims. Leaves out those that do not respond.
+    async fn measure_claims(&self, files: &[PodFiles]) -> FileSystems {
+        let mut systems = self.measured_by_drivers(files).await;
+        let mut jobs = Vec::new();
+        for files in files {
+            for (_, _, path) in &files.claims {
+                if !systems.contains_key(path) {
+                    let own = path.clone();
+                    jobs.push((path.clone(), move || FileSystem::at(&own)));
+                }
+            }
+        }
+        let measured = self.claims.measure(jobs, DOCUMENT_MEASUREMENT_TIMEOUT).await;
+        systems.extend(measured.into_iter().filter_map(|(path, system)| Some((path, system?))));
+        systems
+    }
+
     /// Asks the storage drivers about the volumes of all pods.
-    async fn measured_by_drivers(&self, files: &[PodFiles]) -> DriverFileSystems {
+    async fn measured_by_drivers(&self, files: &[PodFiles]) -> FileSystems {
         let claims = files.iter().flat_map(|files| {
             let claims = files.claims.iter();
             claims.map(move |(_, _, path)| async move {
@@ -184,9 +225,8 @@ fn machine_figures(name: String) -> NodeFigures {
 
 fn pods(
     measured: &Measurement,
-    (files, of_drivers): (&[PodFiles], &DriverFileSystems),
-    layers: Option<&BTreeMap<String, DiskUse>>,
-    images: Option<&Path>,
+    (files, systems): (&[PodFiles], &FileSystems),
+    disks: &BTreeMap<String, PodDisk>,
 ) -> Vec<PodFigures> {
     let mut pods: BTreeMap<&str, Vec<&MeasuredContainer>> = BTreeMap::new();
     for container in measured.containers.iter() {
@@ -205,8 +245,8 @@ fn pods(
             group,
             figures: own.unwrap_or_else(|| sum(&containers)),
             interfaces: interfaces(&first.process.to_string()),
-            disk: layers.and_then(|layers| Some(files?.measure(layers, images))),
-            claims: files.map(|files| claims(files, of_drivers)).unwrap_or_default(),
+            disk: disks.get(&pod.uid).cloned(),
+            claims: files.map(|files| claims(files, systems)).unwrap_or_default(),
             pod,
             containers,
         })
@@ -214,9 +254,9 @@ fn pods(
     pods.into_values().filter_map(figures).collect()
 }
 
-fn claims(files: &PodFiles, of_drivers: &DriverFileSystems) -> Vec<(String, String, FileSystem)> {
+fn claims(files: &PodFiles, systems: &FileSystems) -> Vec<(String, String, FileSystem)> {
     let claims = files.claims.iter().filter_map(|(volume, claim, path)| {
-        let system = of_drivers.get(path).copied().or_else(|| FileSystem::at(path))?;
+        let system = *systems.get(path)?;
         Some((volume.clone(), claim.clone(), system))
     });
     claims.collect()
@@ -275,6 +315,8 @@ mod tests {
             files,
             drivers: crate::plugins::Plugins::open(&Layout::new(PathBuf::from("/absent"))).volumes,
             nodefs: PathBuf::from("/"),
+            claims: Measurer::default(),
+            disks: Measurer::default(),
             operations: OperationCounts::default(),
         };
         for (path, kind, part) in [
@@ -296,7 +338,7 @@ mod tests {
 #[cfg(test)]
 pub(super) mod testing {
     use super::*;
-    use crate::runtime::{ContainerInfo, ContainerState};
+    use crate::runtime::{ContainerInfo, ContainerState, DiskUse};
 
     /// A node with one pod with one container.
     pub(in crate::usage) fn node() -> NodeFigures {

@@ -9,7 +9,7 @@ use nix::mount::{MsFlags, mount};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use trireme_proto::api::core::v1::{Pod, Volume};
+use trireme_proto::api::core::v1::{Pod, Volume, VolumeSource};
 use trireme_proto::api::meta::v1::Quantity;
 
 /// Medium of an emptyDir volume in memory.
@@ -22,7 +22,7 @@ const SECRETS_MAX_BYTES: i64 = 64 << 20;
 /// As in Kubernetes, an emptyDir volume is as large as its own limit, the pod's memory or the node's, whatever is least.
 pub(super) fn size_of(context: &Context<'_>, volume: &Volume) -> Option<i64> {
     let source = volume.volume_source.as_ref()?;
-    if source.secret.is_some() || source.projected.is_some() {
+    if can_hold_secrets(source) {
         return Some(SECRETS_MAX_BYTES);
     }
     let directory = source.empty_dir.as_ref().filter(|source| source.medium == MEMORY)?;
@@ -30,6 +30,10 @@ pub(super) fn size_of(context: &Context<'_>, volume: &Volume) -> Option<i64> {
     let node = context.node.memory_bytes;
     let limits = limits.into_iter().flatten().filter(|limit| *limit > 0);
     Some(limits.chain([node]).min().unwrap_or(node))
+}
+
+pub(super) fn can_hold_secrets(source: &VolumeSource) -> bool {
+    source.secret.is_some() || source.projected.is_some()
 }
 
 /// Returns the budget for the files that the agent writes into memory for a pod. The kernel does not count them for the pod.

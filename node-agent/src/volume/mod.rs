@@ -177,6 +177,18 @@ pub(crate) fn give_once(pod: &Pod, (pod_directory, volume): (&Path, &str), path:
     std::fs::write(mark, [])
 }
 
+/// Returns true for a volume that is a mount in its pod's directory: one in memory, or an image.
+pub(crate) fn is_mount(volume: &Volume) -> bool {
+    let of_source = volume.volume_source.as_ref();
+    crate::pressure::storage::is_in_memory(volume)
+        || of_source.is_some_and(|source| memory::can_hold_secrets(source) || source.image.is_some())
+}
+
+/// Unmounts everything in a pod's directory. Volumes in memory lose their files.
+pub(crate) fn unmount(layout: &Layout, uid: &str) -> io::Result<()> {
+    unmount_below(&layout.pod(uid).map_err(io::Error::other)?)
+}
+
 /// Removes a pod's volumes and logs. Deletes nothing below a mount, because that may be a directory of the host.
 pub(crate) fn remove(layout: &Layout, pod: &PodIdentity) -> io::Result<()> {
     let directory = layout.pod(&pod.uid).map_err(io::Error::other)?;

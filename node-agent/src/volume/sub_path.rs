@@ -3,8 +3,8 @@
 //! A container can replace a directory with a link at any time, so a checked path may lead out of the volume when it is
 //! used. Therefore each path is opened step by step from the volume's root, and the opened directory is bind-mounted.
 
-use crate::limits::SUB_PATH_CHECK_PERIOD;
-use crate::mounts::unmount_below;
+use crate::limits::{MOUNT_LINE_MAX_BYTES, SUB_PATH_CHECK_PERIOD};
+use crate::mounts::{self, unmount_below};
 use crate::paths::{join_component, join_relative, make_private_directory};
 use crate::runtime::{ContainerConfig, Mount};
 use nix::errno::Errno;
@@ -17,6 +17,8 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::Notify;
 
 /// Maximum number of links followed for one path.
 const LINKS_MAX: u32 = 40;
@@ -25,30 +27,59 @@ const DEPTH_MAX: usize = 128;
 /// Directory of these mounts, beside the pod's volumes.
 const MOUNTS: &str = "volume-subpaths";
 
-/// Parts of volumes that are mounted on the host for one container.
+/// Watches the parts of volumes that are mounted on the host. Clones share it.
 ///
 /// A pod can move such a part to a very long path, and runc starts no container while the host's table of mounts has a line of
-/// more than 64 KiB. So they are [released](release) after the container's start, or as soon as one is too deep.
-#[derive(Debug, Default)]
-pub(crate) struct Mounted(Vec<OwnedFd>);
+/// more than 64 KiB. So the parts are [released](release) after the container's start, or as soon as a line is too long. The watch
+/// reads the table itself, because a start can stall, be aborted, or end with its agent.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SubPathWatch(Arc<Notify>);
 
-impl Mounted {
-    /// Waits until a part has too long a path.
-    pub(crate) async fn too_deep(&self) {
-        if self.0.is_empty() {
-            return std::future::pending().await;
-        }
-        while !self.0.iter().any(is_too_deep) {
-            tokio::time::sleep(SUB_PATH_CHECK_PERIOD).await;
+impl SubPathWatch {
+    /// Wakes the watch after parts were mounted.
+    pub(crate) fn wake(&self) {
+        self.0.notify_one();
+    }
+
+    /// Watches the directory of all pods until it is dropped. It rests while no part is mounted.
+    pub(crate) async fn run(self, pods: PathBuf) {
+        loop {
+            let pods = pods.clone();
+            let checked = tokio::task::spawn_blocking(move || release_long(&pods.canonicalize()?, mounts::lines()?));
+            match checked.await {
+                Ok(Ok(false)) => self.0.notified().await,
+                Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => self.0.notified().await,
+                _ => tokio::time::sleep(SUB_PATH_CHECK_PERIOD).await,
+            }
         }
     }
 }
 
+/// Releases the parts of each container that has too long a line in the table of mounts. Returns true if the table has any part.
+fn release_long(pods: &Path, lines: impl Iterator<Item = io::Result<Vec<u8>>>) -> io::Result<bool> {
+    let mut has_parts = false;
+    for line in lines {
+        let line = line?;
+        let place = mounts::mount_point(&line).unwrap_or_default();
+        let below = place.strip_prefix(pods).ok().and_then(Path::to_str);
+        let names: Vec<&str> = below.unwrap_or_default().split('/').collect();
+        let [uid, MOUNTS, _volume, container, _index] = names[..] else {
+            continue;
+        };
+        has_parts = true;
+        if line.len() > MOUNT_LINE_MAX_BYTES
+            && let Err(error) = release(&pods.join(uid), container)
+        {
+            tracing::debug!(uid, container, %error, "cannot unmount a subPath with too long a path");
+        }
+    }
+    Ok(has_parts)
+}
+
 /// Resolves the `subPath` mounts of a container. `pod_directory` is the pod's directory. Without isolation, nothing is
 /// mounted: the container can reach all files of its user anyway.
-pub(crate) fn resolve(container: &mut ContainerConfig, pod_directory: &Path, is_isolated: bool) -> io::Result<Mounted> {
+pub(crate) fn resolve(container: &mut ContainerConfig, pod_directory: &Path, is_isolated: bool) -> io::Result<()> {
     let name = container.name.clone();
-    let mut mounted = Mounted::default();
     for (index, mount) in container.mounts.iter_mut().enumerate() {
         let sub_path = std::mem::take(&mut mount.sub_path);
         if sub_path.as_os_str().is_empty() {
@@ -61,14 +92,13 @@ pub(crate) fn resolve(container: &mut ContainerConfig, pod_directory: &Path, is_
                 return Err(io::Error::other(format!("{} has too long a path", sub_path.display())));
             }
             bind(&part, &place)?;
-            mounted.0.push(part);
             place
         } else {
             // The files of a volume move when they change, but this path stays.
             mount.host_path.join(sub_path)
         };
     }
-    Ok(mounted)
+    Ok(())
 }
 
 /// Returns true if the path of an opened part is longer than `PATH_MAX`.
@@ -281,18 +311,31 @@ mod tests {
         assert!(path_of(&root, "deep/a").is_err());
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_part_that_is_moved_to_a_long_path_is_noticed() {
+    #[test]
+    fn a_part_that_is_moved_to_a_long_path_is_noticed() {
         let (_directory, root, _) = volume();
-        let mounted = Mounted(vec![open_beneath(&root, Path::new("part")).unwrap()]);
-        let is_noticed = async || {
-            let patience = SUB_PATH_CHECK_PERIOD * 2;
-            tokio::time::timeout(patience, mounted.too_deep()).await.is_ok()
-        };
-        assert!(!is_noticed().await);
+        let part = open_beneath(&root, Path::new("part")).unwrap();
+        assert!(!is_too_deep(&part));
         let deep = open_beneath(&root, Path::new(&format!("{}/", "d".repeat(255)).repeat(16))).unwrap();
         std::fs::rename(root.join("part"), descriptor_path(&deep).join("part")).unwrap();
-        assert!(is_noticed().await);
+        assert!(is_too_deep(&part));
+    }
+
+    #[test]
+    fn a_part_with_too_long_a_line_is_released_without_its_start() {
+        let pods = tempfile::tempdir().unwrap();
+        let place = |name: &str| pods.path().join("uid").join(MOUNTS).join("files").join(name).join("0");
+        let line = |place: &Path, bytes: usize| {
+            std::fs::create_dir_all(place).unwrap();
+            let (root, place) = ("d".repeat(bytes), place.display());
+            format!("9 1 8:1 /{root} {place} rw - ext4 /dev/sda1 rw").into_bytes()
+        };
+        let check = |lines: Vec<Vec<u8>>| release_long(pods.path(), lines.into_iter().map(Ok)).unwrap();
+        let volume = pods.path().join("uid/volumes/files");
+        assert!(!check(vec![line(&volume, MOUNT_LINE_MAX_BYTES)]));
+        let (short, long) = (place("short"), place("long"));
+        assert!(check(vec![line(&short, 1), line(&long, MOUNT_LINE_MAX_BYTES)]));
+        assert!(volume.exists() && short.exists() && !long.exists());
     }
 
     #[test]
@@ -381,7 +424,7 @@ mod tests {
         resolve(&mut other, &pod, true).unwrap();
         release(&pod, "other").unwrap();
         assert!(other.mounts.iter().all(|mount| !mount.host_path.exists()));
-        assert_eq!(crate::mounts::below(&pod).unwrap(), paths);
+        assert_eq!(mounts::below(&pod).unwrap(), paths);
 
         super::super::remove(&layout, &identity).unwrap();
         assert!(!pod.exists());

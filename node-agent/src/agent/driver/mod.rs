@@ -43,6 +43,7 @@ use crate::static_pods::{Manifests, is_mirror, of_cluster};
 use crate::time::{Now, Tick};
 use crate::usage::Measurement;
 use crate::usage::disk::PodFiles;
+use crate::usage::measurer::Measurer;
 use crate::usage::monitor::Monitor;
 use ending::Ending;
 use listing::RuntimeReadiness;
@@ -56,6 +57,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use trireme_client::Switcher;
 use trireme_proto::api::core::v1::{Container, Node, Pod};
 use trireme_proto::api::storage::v1::CsiNode;
 
@@ -207,6 +209,8 @@ impl Driver {
             files,
             drivers: context.plugins.volumes.clone(),
             nodefs: context.layout.root().to_owned(),
+            claims: Measurer::default(),
+            disks: Measurer::default(),
             operations: context.counts.clone(),
         };
         let documents = Documents {
@@ -216,6 +220,7 @@ impl Driver {
         };
         let mut session = session::start(&cluster, reports, told, &session_sender);
         session.spawn(context.plugins.clone().run());
+        session.spawn(context.sub_paths.clone().run(context.layout.pods()));
         session.spawn(crate::usage::run(Arc::clone(&context.runtime), (usage, measurements)));
         session.spawn(keep_listed(Arc::clone(&context.runtime), node.clone()));
         let now = Instant::now();
@@ -272,8 +277,8 @@ impl Driver {
         driver
     }
 
-    /// Runs until `shutdown` is cancelled, then aborts running operations.
-    pub(in crate::agent) async fn run(mut self, shutdown: CancellationToken) {
+    /// Runs until `shutdown` is cancelled or another program takes over, then aborts running operations.
+    pub(in crate::agent) async fn run(mut self, shutdown: CancellationToken, switcher: &Switcher) {
         self.watch_machine();
         self.watch_plugins();
         loop {
@@ -300,6 +305,8 @@ impl Driver {
                 () = shutdown.cancelled(), if !self.ending.is_signalled() => if self.on_signal() {
                     break;
                 },
+                // Unlike a signal, this never ends the pods.
+                () = switcher.leaving() => break,
                 Some(event) = self.events.recv() => self.on_events(event),
                 Some(event) = self.session_events.recv() => self.on_session_event(event),
                 // Remove finished tasks from the set.

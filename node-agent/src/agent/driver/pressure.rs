@@ -4,24 +4,26 @@
 
 use super::{Driver, Event};
 use crate::agent::pods::PodState;
+use crate::cgroups::{self, GroupNames, Hierarchies};
 use crate::events::PodEvent;
 use crate::journal::EndedByNode;
 use crate::limits;
 use crate::pod::VolumeObservation;
 use crate::pod::containers::may_run;
-use crate::pod::resources::{self, Amounts, MILLI_PER_UNIT, container_requests, is_critical, priority};
+use crate::pod::resources::{self, Amounts, MILLI_PER_UNIT, QosClass, container_requests, is_critical, priority};
 use crate::pod::spec::spec_of;
 use crate::pressure::images::{ImageBook, surplus_bytes};
 use crate::pressure::ranking::{self, ContainerUse, PodUse};
 use crate::pressure::storage::{self, PodDisk};
 use crate::pressure::{Condition, PressurePolicy, PressureWatch, Shortage, Signal, Supplies, node_conditions};
-use crate::runtime::{ContainerInfo, Runtime, RuntimeError};
+use crate::runtime::{ContainerInfo, DiskUse, Runtime, RuntimeError};
 use crate::session::event_recorder::EventRecorder;
 use crate::time::Now;
-use crate::usage::disk::{FileSystem, PodFiles, add_supplies};
+use crate::usage::disk::{FileSystem, PodFiles, add_supplies, all_in_use};
+use crate::usage::measurer::Measurer;
 use crate::usage::{self, Measurement};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
@@ -32,9 +34,14 @@ pub(super) struct Survey {
     supplies: Supplies,
     /// By uid.
     disks: BTreeMap<String, PodDisk>,
+    /// Use that counts against no limit, by uid. Only a complete survey has it.
+    hidden: BTreeMap<String, DiskUse>,
     /// All pods were measured, not only those with a limit.
     is_complete: bool,
 }
+
+/// Measures the files of pods by uid, and for a complete survey also their hidden use.
+type PodMeasurer = Measurer<String, (PodDisk, Option<DiskUse>)>;
 
 /// State of the watch over the node's resources.
 #[derive(Debug)]
@@ -49,6 +56,7 @@ pub(super) struct Relief {
     collect_images_at: Instant,
     /// Directory of the runtime's images, once it is known.
     image_directory: Arc<OnceCell<Option<PathBuf>>>,
+    measurer: PodMeasurer,
 }
 
 impl Relief {
@@ -61,6 +69,7 @@ impl Relief {
             images: Arc::default(),
             collect_images_at: Instant::now() + limits::IMAGE_COLLECTION_PERIOD,
             image_directory: Arc::default(),
+            measurer: Measurer::default(),
         }
     }
 }
@@ -74,22 +83,24 @@ impl Driver {
         self.measure_at = Instant::now() + limits::PRESSURE_CHECK_PERIOD;
         self.is_measuring = true;
         self.count_volumes();
-        let places = (&*self.world.references, &self.context.layout);
-        let running = self.pods.values().filter(|state| state.takes_room());
+        let places = (&*self.world.references, &self.context.layout, &self.context.node.groups);
+        let running = self.pods.values().filter(|state| state.is_evictable());
         let files = running
             .filter_map(|state| PodFiles::of(&state.identity, state.pod.as_ref()?, &state.observed.containers, places));
         let files: Arc<Vec<PodFiles>> = Arc::new(files.collect());
         self.pod_files.send_replace(Arc::clone(&files));
-        let is_complete = self.relief.has_collected;
+        // A survey that starts while an evicted pod frees its space must not lead to another eviction.
+        let is_complete = self.relief.has_collected && !self.awaits_evicted();
         let (runtime, events) = (Arc::clone(&self.context.runtime), self.own_events.clone());
         let (nodefs, images) = (
             self.context.layout.root().to_owned(),
             Arc::clone(&self.relief.image_directory),
         );
+        let measurer = self.relief.measurer.clone();
         self.tasks.spawn(async move {
             let measured = files.iter().filter(|files| files.is_limited || is_complete);
             let measured: Vec<PodFiles> = measured.cloned().collect();
-            let survey = survey(runtime.as_ref(), (nodefs, &images), measured, is_complete).await;
+            let survey = survey(runtime.as_ref(), (nodefs, &images), (&measurer, measured), is_complete).await;
             let _ = events.send(Event::Measured(survey)).await;
         });
     }
@@ -113,7 +124,7 @@ impl Driver {
         let now = Now::read();
         let mut has_evicted = false;
         for (uid, disk) in &survey.disks {
-            let state = self.pods.get(uid).filter(|state| state.takes_room());
+            let state = self.pods.get(uid).filter(|state| state.is_evictable());
             let pod = state.and_then(|state| state.pod.as_ref());
             if let Some(message) = pod.and_then(|pod| storage::excess(pod, disk)) {
                 self.end_by_node(uid, EndedByNode::over_limit(message, limits::EVICTION_GRACE_SECONDS));
@@ -167,9 +178,10 @@ impl Driver {
             return;
         }
         let measurement = self.measurements.borrow().clone();
-        let running = self.pods.iter().filter(|(_, state)| state.takes_room());
+        let running = self.pods.iter().filter(|(_, state)| state.is_evictable());
+        let sources = (&measurement, &self.context.node.groups);
         let pods: Vec<PodUse> = running
-            .filter_map(|(uid, state)| pod_use(signal, state, survey.disks.get(uid), &measurement))
+            .filter_map(|(_, state)| pod_use(signal, state, survey, sources))
             .collect();
         let Some(pod) = ranking::first_to_end(signal, &pods) else {
             tracing::warn!(
@@ -184,12 +196,13 @@ impl Driver {
         self.end_by_node(&pod.uid, EndedByNode::evicted(message, limits::EVICTION_GRACE_SECONDS));
     }
 
-    /// Returns true while the last evicted pod ends. Its resources may be enough.
+    /// Returns true while the last evicted pod ends, and while its files are removed. Its resources may be enough.
     fn awaits_evicted(&self) -> bool {
         self.relief.evicted.as_ref().is_some_and(|(uid, since)| {
             let state = self.pods.get(uid);
             let runs = state.is_some_and(|state| state.observed.containers.iter().any(may_run));
-            runs && since.elapsed() < limits::EVICTION_WAIT
+            let frees = state.is_some_and(|state| state.observed.reclaims_space && state.observed.journal.has_data);
+            (runs || frees) && since.elapsed() < limits::EVICTION_WAIT
         })
     }
 
@@ -237,7 +250,7 @@ impl Driver {
 async fn survey(
     runtime: &dyn Runtime,
     (nodefs, image_directory): (PathBuf, &OnceCell<Option<PathBuf>>),
-    files: Vec<PodFiles>,
+    (measurer, files): (&PodMeasurer, Vec<PodFiles>),
     is_complete: bool,
 ) -> Survey {
     let found = image_directory.get_or_try_init(|| runtime.image_directory()).await;
@@ -247,30 +260,55 @@ async fn survey(
     } else {
         runtime.writable_layers().await
     };
-    let layers = layers.unwrap_or_default();
-    let measure = move || {
-        let mut supplies = Supplies::new();
-        supplies.extend(usage::memory().map(|supply| (Signal::MemoryAvailable, supply)));
-        supplies.extend(usage::processes().map(|supply| (Signal::PidAvailable, supply)));
-        let systems = [
-            (Some(nodefs), [Signal::NodefsAvailable, Signal::NodefsInodesFree]),
-            (imagefs.clone(), [Signal::ImagefsAvailable, Signal::ImagefsInodesFree]),
-        ];
-        for (place, signals) in systems {
-            if let Some(system) = place.and_then(|place| FileSystem::at(&place)) {
-                add_supplies(&mut supplies, &system, signals);
-            }
-        }
-        let disks = files
-            .iter()
-            .map(|files| (files.pod.uid.clone(), files.measure(&layers, imagefs.as_deref())));
-        Survey {
-            supplies,
-            disks: disks.collect(),
-            is_complete,
-        }
+    let layers = Arc::new(layers.unwrap_or_default());
+    let images = imagefs.clone();
+    let of_node = tokio::task::spawn_blocking(move || (all_in_use(&nodefs), supplies(nodefs, images)));
+    let Ok((whole_disk, supplies)) = of_node.await else {
+        return Survey::default();
     };
-    tokio::task::spawn_blocking(measure).await.unwrap_or_default()
+    let mut survey = Survey {
+        supplies,
+        is_complete,
+        ..Survey::default()
+    };
+    let mut jobs = Vec::new();
+    for pod in files {
+        let (uid, layers, images) = (pod.pod.uid.clone(), Arc::clone(&layers), imagefs.clone());
+        if is_complete {
+            // A pod that is not measured in time could hide anything.
+            survey.hidden.insert(uid.clone(), whole_disk);
+        }
+        jobs.push((uid, move || {
+            let disk = pod.measure(&layers, images.as_deref());
+            let processes = is_complete.then(|| Hierarchies::of_machine().processes(&pod.group));
+            let hidden = processes.map(|processes| pod.measure_hidden(&disk, &processes, images.as_deref()));
+            (disk, hidden)
+        }));
+    }
+    for (uid, (disk, hidden)) in measurer.measure(jobs, limits::SURVEY_MEASUREMENT_TIMEOUT).await {
+        if let Some(hidden) = hidden.filter(|_| is_complete) {
+            survey.hidden.insert(uid.clone(), hidden);
+        }
+        survey.disks.insert(uid, disk);
+    }
+    survey
+}
+
+/// Measures what the node has left. Touches no path of a pod.
+fn supplies(nodefs: PathBuf, imagefs: Option<PathBuf>) -> Supplies {
+    let mut supplies = Supplies::new();
+    supplies.extend(usage::memory().map(|supply| (Signal::MemoryAvailable, supply)));
+    supplies.extend(usage::processes().map(|supply| (Signal::PidAvailable, supply)));
+    let systems = [
+        (Some(nodefs), [Signal::NodefsAvailable, Signal::NodefsInodesFree]),
+        (imagefs, [Signal::ImagefsAvailable, Signal::ImagefsInodesFree]),
+    ];
+    for (place, signals) in systems {
+        if let Some(system) = place.and_then(|place| FileSystem::at(&place)) {
+            add_supplies(&mut supplies, &system, signals);
+        }
+    }
+    supplies
 }
 
 /// Removes unused images until they free `wanted_bytes`.
@@ -301,9 +339,15 @@ async fn remove_images(
 }
 
 /// Returns what a pod uses of a resource.
-fn pod_use(signal: Signal, state: &PodState, disk: Option<&PodDisk>, measurement: &Measurement) -> Option<PodUse> {
+fn pod_use(
+    signal: Signal,
+    state: &PodState,
+    survey: &Survey,
+    (measurement, groups): (&Measurement, &GroupNames),
+) -> Option<PodUse> {
     let pod = state.pod.as_ref()?;
     let spec = spec_of(pod);
+    let disk = survey.disks.get(&state.identity.uid);
     let signed = |amount: u64| i64::try_from(amount).unwrap_or(i64::MAX);
     let requested = |requests: &Amounts| {
         let amount = requests.get(signal.resource()).copied().unwrap_or(0) / MILLI_PER_UNIT;
@@ -330,13 +374,20 @@ fn pod_use(signal: Signal, state: &PodState, disk: Option<&PodDisk>, measurement
             requested: requested(&container_requests(container)),
         })
         .collect();
-    let on_disk = disk.map(|disk| disk.total(pod)).unwrap_or_default();
+    let hidden = survey.hidden.get(&state.identity.uid).copied().unwrap_or_default();
+    let on_disk = disk.map(|disk| disk.total(pod)).unwrap_or_default().plus(hidden);
+    // The pod's group also counts debug containers, and the files in memory that ended containers have left.
+    let group = groups.pod(&state.identity.uid, QosClass::of(spec)).path();
+    let root = Path::new(cgroups::ROOT);
+    let or_sum =
+        |of_group: Option<u64>| of_group.map_or_else(|| containers.iter().map(|found| found.used).sum(), signed);
     Some(PodUse {
         uid: state.identity.uid.clone(),
         priority: priority(pod),
         is_critical: is_critical(pod),
         used: match signal {
-            Signal::MemoryAvailable | Signal::PidAvailable => containers.iter().map(|found| found.used).sum(),
+            Signal::MemoryAvailable => or_sum(usage::memory_of_group(root, &group)),
+            Signal::PidAvailable => or_sum(usage::threads_of_group(root, &group)),
             Signal::NodefsAvailable | Signal::ImagefsAvailable => signed(on_disk.bytes),
             Signal::NodefsInodesFree | Signal::ImagefsInodesFree => signed(on_disk.inodes),
         },

@@ -79,6 +79,7 @@ fn bench(post_start: Option<LifecycleHandler>, pre_stop: Option<LifecycleHandler
             permits: Permits::default(),
             groups: None,
             pulls: crate::operations::Pulls::default(),
+            sub_paths: volume::sub_path::SubPathWatch::default(),
             network,
             local_pods: crate::network::local::SharedLocalPods::default(),
             policies: crate::network::pod_filter::PolicyBarrier::default(),

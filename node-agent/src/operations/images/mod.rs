@@ -7,6 +7,7 @@ pub(crate) use pulls::Pulls;
 use super::{OperationContext, Order, OrderFailure, failure, of_runtime};
 use crate::events::PodEvent;
 use crate::image::credentials::Keyring;
+use crate::image::pull_records::PullRecords;
 use crate::limits;
 use crate::pod::spec::{image_volumes, spec_of};
 use crate::pod::{PullPolicy, References};
@@ -189,7 +190,7 @@ fn read_secrets<'a>(
 }
 
 /// Imports all archives of a directory. Logs and skips those that fail.
-pub(crate) async fn import_images(runtime: &dyn Runtime, directory: &std::path::Path) {
+pub(crate) async fn import_images(runtime: &dyn Runtime, records: &PullRecords, directory: &std::path::Path) {
     let entries = match std::fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) => {
@@ -205,7 +206,14 @@ pub(crate) async fn import_images(runtime: &dyn Runtime, directory: &std::path::
             continue;
         }
         match runtime.import_image(&archive).await {
-            Ok(names) => tracing::info!(?names, "images imported"),
+            Ok(names) => {
+                tracing::info!(?names, "images imported");
+                for name in &names {
+                    if let Ok(Some(found)) = runtime.image(name).await {
+                        records.note_import(&found.id, name);
+                    }
+                }
+            }
             Err(error) => {
                 tracing::warn!(archive = %archive.display(), error = error.one_line(), "cannot import an image");
             }

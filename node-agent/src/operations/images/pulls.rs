@@ -107,7 +107,7 @@ impl Pull {
     async fn run(self, permits: Permits, namespace: String) -> Pulled {
         let _permit = permits.for_pull(&namespace).await;
         let pulled = self.attempts().await;
-        if pulled.is_err() {
+        if pulled.is_err() && !self.secrets.is_empty() {
             self.records.abandon(&self.image);
         }
         pulled.map_err(|error| reason_of(&self.image, &error))
@@ -117,6 +117,9 @@ impl Pull {
     async fn attempts(&self) -> Result<Option<ImageInfo>, RuntimeError> {
         let mut refused = None;
         if !self.secrets.is_empty() {
+            if let Some(found) = self.runtime.image(&self.image).await? {
+                self.records.keep_open(&found.id, &found.names, &self.image);
+            }
             self.records.begin(&self.image);
         }
         for credentials in &self.secrets {
@@ -202,6 +205,27 @@ mod tests {
             assert_eq!(found.reason, reason, "{message}");
             assert!(found.message.starts_with(text), "{}", found.message);
         }
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_pull_takes_no_image_from_other_pods() {
+        let image = "trireme.local/web:1";
+        let runtime: Arc<dyn Runtime> = Arc::new(FakeRuntime::with_images(&[image]));
+        let (pulls, permits) = (Pulls::default(), Permits::default());
+        let ann = RegistryCredentials {
+            username: "ann".to_owned(),
+            password: String::new(),
+        };
+        let secrets = [&ann];
+        // The fake yields once during a pull.
+        assert!(
+            pulls
+                .pull(&runtime, &permits, "shop", image, &secrets)
+                .now_or_never()
+                .is_none()
+        );
+        let found = runtime.image(image).await.unwrap().unwrap();
+        assert!(pulls.records.is_open(&found.id, image));
     }
 
     #[tokio::test]

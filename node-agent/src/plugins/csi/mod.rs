@@ -471,6 +471,10 @@ async fn tokens(order: &MountOrder<'_>, driver: &str) -> Result<Option<String>, 
 }
 
 fn make_directory(path: &Path) -> Result<(), String> {
+    // A volume that was mounted for an earlier agent may not respond, and would block this thread of the event loop.
+    if is_mount_point(path).unwrap_or(false) {
+        return Ok(());
+    }
     std::fs::create_dir_all(path).map_err(|error| format!("cannot make {}: {error}", path.display()))
 }
 

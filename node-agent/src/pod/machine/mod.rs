@@ -17,6 +17,7 @@ use crate::limits;
 use crate::plugins::csi::volume::{awaited_attachment, of_pod};
 use crate::runtime::{ContainerInfo, ContainerState, SandboxInfo, SandboxState};
 use crate::time::Tick;
+use crate::volume::is_mount;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use step::Step;
@@ -222,7 +223,8 @@ impl<'a> Machine<'a> {
             return self.wind_down(pod);
         }
         self.journal.has_data = true;
-        self.journal.holds_volumes |= !of_pod(pod, self.input.identity, self.input.references).is_empty();
+        let has_mounts = self.input.node.mounts_volumes() && spec_of(pod).volumes.iter().any(is_mount);
+        self.journal.holds_volumes |= has_mounts || !of_pod(pod, self.input.identity, self.input.references).is_empty();
         if let Some(step) = self.volume_images_step(pod) {
             return step;
         }
