@@ -132,20 +132,19 @@ mod tests {
         let list = json!([{"name": "a", "port": 1, "note": "x"}, {"name": "a"}, {"name": "b", "port": 1}, 5]);
         let value = json!({"map": list, "atomic": list});
         let old = Old::new(&value, &node);
-        let items = old.field("map").expect("a list").items();
-        assert_eq!(
-            items.get(&json!({"name": "a", "port": 1})).map(|old| old.value),
-            Some(&list[0])
-        );
+        let mut items = old.field("map").expect("a list").items();
         for other in [
             json!({"name": "a"}),
             json!({"name": "a", "port": "1"}),
             json!({"name": "c", "port": 1}),
             json!(5),
         ] {
-            assert!(items.get(&other).is_none(), "{other}");
+            assert!(items.take(&other).is_none(), "{other}");
         }
-        assert!(old.field("atomic").expect("a list").items().get(&list[0]).is_none());
+        let same_keys = json!({"name": "a", "port": 1});
+        assert_eq!(items.take(&same_keys).map(|old| old.value), Some(&list[0]));
+        assert!(items.take(&same_keys).is_none(), "an old item has one new version");
+        assert!(old.field("atomic").expect("a list").items().take(&list[0]).is_none());
     }
 
     #[test]
