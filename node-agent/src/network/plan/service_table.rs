@@ -621,7 +621,7 @@ impl FamilyTable {
         let leaving = vec![Rule::new([], Action::Goto("from-elsewhere".into()))];
         table.set_chain("output", base(nat, Hook::Output, PRIORITY_REDIRECT), leaving);
         for (name, hook) in [("refuse-prerouting", Hook::Prerouting), ("refuse-output", Hook::Output)] {
-            let rules = [tunnel_rules(&shape, hook), refuse_rules(&shape)].concat();
+            let rules = [tunnel_rules(&shape, hook), refuse_rules(&shape, hook)].concat();
             table.set_chain(name, base(filter, hook, PRIORITY_REFUSE), rules);
         }
         let undelivered = shape.dns_addresses.iter().map(|address| {
@@ -851,12 +851,14 @@ fn tunnel_rules(shape: &Shape, hook: Hook) -> Vec<Rule> {
 }
 
 /// Ends packets for services that were not redirected, and those of connections to former pods.
-fn refuse_rules(shape: &Shape) -> Vec<Rule> {
+fn refuse_rules(shape: &Shape, hook: Hook) -> Vec<Rule> {
     let done = [Match::KnownConnection, Match::Redirected];
     let mut rules: Vec<Rule> = done.map(|condition| Rule::new([condition], Action::Return)).into();
     rules.extend(dns_rules(shape));
     // After a loss of power, callers still have connections to former pods. They would ignore ICMP, and wait for 15 minutes.
-    rules.extend(shape.local_pod_cidrs.iter().map(|pods| {
+    // The kernel refuses this lookup of routes for packets that the machine sends.
+    let local_pods = shape.local_pod_cidrs.iter().filter(|_| hook == Hook::Prerouting);
+    rules.extend(local_pods.map(|pods| {
         let matches = [to(*pods, false), Match::MidStream, Match::Unreachable];
         Rule::new(matches, Action::Reset).comment("connections to a pod that is gone")
     }));
