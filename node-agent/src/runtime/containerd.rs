@@ -125,6 +125,17 @@ pub enum ContainerdError {
         /// End of its log.
         detail: String,
     },
+    /// containerd crashed while it read its database.
+    #[error(
+        "containerd's database is damaged ({detail}); restart the machine, remove {root} and start the agent; \
+        it fetches the images again, and volumes keep their data"
+    )]
+    Damaged {
+        /// Cause of the crash, from its log.
+        detail: String,
+        /// Directory of its database and images.
+        root: PathBuf,
+    },
     /// The pause image, which every pod needs, could not be imported.
     #[error("cannot import image {PAUSE_IMAGE} into containerd")]
     PauseImage(#[source] RuntimeError),
@@ -147,6 +158,11 @@ impl ContainerdConfig {
     #[must_use]
     pub fn socket(&self) -> PathBuf {
         self.run_directory.join("containerd.sock")
+    }
+
+    /// Directory of containerd's database and images.
+    fn root(&self) -> PathBuf {
+        self.directory.join("root")
     }
 
     /// Directory of what containerd must not find again after a reboot.
@@ -372,9 +388,8 @@ impl Containerd {
             }
             let ended = child.try_wait().ok().flatten().is_some_and(|status| !status.success());
             if ended || Instant::now() >= deadline {
-                return Err(ContainerdError::NotUp {
-                    detail: last_line(&self.log_file()),
-                });
+                let log = std::fs::read(self.log_file()).unwrap_or_default();
+                return Err(start_error(&String::from_utf8_lossy(&log), self.config.root()));
             }
             tokio::time::sleep(POLL_PERIOD).await;
         }
@@ -399,9 +414,18 @@ async fn rotate_log(path: &Path, size_max: u64) -> std::io::Result<()> {
     copied.map(drop)
 }
 
-fn last_line(path: &Path) -> String {
-    let text = std::fs::read_to_string(path).unwrap_or_default();
-    text.lines().last().unwrap_or("it wrote no log").to_owned()
+/// Explains a failed start by the last run in containerd's log. Go writes the cause of a crash before the stack trace.
+fn start_error(log: &str, root: PathBuf) -> ContainerdError {
+    let run = log.rsplit("starting containerd").next().unwrap_or_default();
+    let is_crash = |line: &&str| line.starts_with("panic: ") || line.starts_with("fatal error: ");
+    let crash = run.lines().find(is_crash);
+    let detail = crash.or(run.lines().last()).unwrap_or("it wrote no log").to_owned();
+    // The first goroutine of the trace is the one that crashed.
+    let crashed = run.split("\ngoroutine ").nth(1);
+    if crash.is_some() && crashed.is_some_and(|trace| trace.contains("go.etcd.io/bbolt")) {
+        return ContainerdError::Damaged { detail, root };
+    }
+    ContainerdError::NotUp { detail }
 }
 
 fn configuration_file(config: &ContainerdConfig) -> PathBuf {
@@ -509,7 +533,7 @@ config_path = "{REGISTRY_DIRECTORY}"
 bin_dir = {plugins}
 conf_dir = {network_directory}
 "#,
-        root = quoted(&config.directory.join("root")),
+        root = quoted(&config.root()),
         state = quoted(&config.state()),
         socket = quoted(&config.socket()),
         restrict = !may_lower_oom_score(),
@@ -570,6 +594,31 @@ mod tests {
             "\nenable_unprivileged_ports = true\nenable_unprivileged_icmp = true\n",
         ] {
             assert!(text.contains(part), "{part} is missing:\n{text}");
+        }
+    }
+
+    #[test]
+    fn a_failed_start_names_its_cause() {
+        let start = "level=info msg=\"starting containerd\"\n";
+        let database = "\ngoroutine 43 [running]:\ngo.etcd.io/bbolt.(*freelist).read()\n";
+        let damaged = format!("{start}panic: invalid freelist page\n{database}");
+        for (log, expected) in [
+            (String::new(), "containerd did not start: it wrote no log"),
+            (
+                damaged.clone(),
+                "containerd's database is damaged (panic: invalid freelist page); restart the machine, remove /data ",
+            ),
+            (
+                format!("{damaged}{start}no space\n"),
+                "containerd did not start: no space",
+            ),
+            (
+                format!("{start}panic: nil map\n\ngoroutine 1 [running]:\nmain.main()\n{database}"),
+                "containerd did not start: panic: nil map",
+            ),
+        ] {
+            let text = start_error(&log, "/data".into()).to_string();
+            assert!(text.starts_with(expected), "{text}");
         }
     }
 
