@@ -153,6 +153,11 @@ pub(crate) const SHUTDOWN_RETRY_DELAY: Duration = Duration::from_secs(60);
 pub(crate) const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for which the end of an evicted pod is awaited before another one is evicted.
 pub(crate) const EVICTION_WAIT: Duration = Duration::from_secs(30);
+/// Time for which an eviction for disk space waits for the removal of images and of the files of ended pods. A million files can
+/// take minutes.
+pub(crate) const RECLAIM_WAIT: Duration = Duration::from_secs(300);
+/// Number of consecutive failures after which an eviction no longer waits for the removal of a pod's files.
+pub(crate) const RECLAIM_FAILURES_MAX: u32 = 5;
 /// Period for removing unused images.
 pub(crate) const IMAGE_COLLECTION_PERIOD: Duration = Duration::from_secs(300);
 /// Time for which an image stays on the node at least.
@@ -182,6 +187,9 @@ pub(crate) const CONTROL_GROUP_CHECK_PERIOD: Duration = Duration::from_secs(60);
 /// Maximum number of files of one volume, and of open files of one pod, that are measured. A pod with more ranks for eviction as if
 /// it used the whole disk.
 pub(crate) const MEASURED_ENTRIES_MAX: u64 = 1_000_000;
+/// Maximum number of open files that are measured in the further threads of one pod's processes. Threads mostly share their files, so
+/// an ordinary pod can exceed it, and its rank for eviction does not suffer.
+pub(crate) const MEASURED_THREAD_FILES_MAX: usize = 20_000;
 /// Maximum number of directories within each other that are measured. Each needs two open files meanwhile.
 pub(crate) const MEASURED_DEPTH_MAX: usize = 128;
 /// Time for which the check for resource pressure waits for the measurement of one pod's files.

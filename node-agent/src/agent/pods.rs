@@ -191,6 +191,12 @@ impl PodState {
         self.takes_room() || (runs && self.observed.ended_by_node.is_none())
     }
 
+    /// Returns true for an ended or evicted pod whose files will go during a shortage of disk space.
+    pub(in crate::agent) fn frees_space(&self) -> bool {
+        let failures = self.observed.failures.get("").map_or(0, |failure| failure.count);
+        self.observed.journal.has_data && !self.is_evictable() && failures < limits::RECLAIM_FAILURES_MAX
+    }
+
     /// Returns true until the pod's containers have ended and its status says so. The runtime can show their end before the
     /// operation that stops them returns.
     pub(in crate::agent) fn delays_shutdown(&self) -> bool {
@@ -737,6 +743,26 @@ mod tests {
         assert_eq!(state.goal(true), Goal::End { grace_seconds: 3_600 });
         state.observed.containers[0].state = ContainerState::Exited;
         assert!(!state.is_evictable());
+    }
+
+    #[test]
+    fn a_finished_pod_frees_space_until_its_files_are_gone_or_their_removal_keeps_failing() {
+        let mut state = adopted(&Container::default(), "c");
+        state.observed.journal.has_data = true;
+        assert!(!state.frees_space());
+        state.observed.containers[0].state = ContainerState::Exited;
+        state.observed.last_status.as_mut().unwrap().phase = "Succeeded".to_owned();
+        for _ in 0..limits::RECLAIM_FAILURES_MAX {
+            assert!(state.frees_space());
+            let failure = OrderFailure {
+                reason: "RemoveDataError",
+                message: String::new(),
+            };
+            state.failed(Some(&Operation::RemoveData), failure, Tick::default());
+        }
+        assert!(!state.frees_space());
+        state.succeeded(Some(&Operation::RemoveData));
+        assert!(!state.frees_space());
     }
 
     #[test]

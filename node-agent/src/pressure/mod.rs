@@ -2,6 +2,7 @@
 
 pub(crate) mod images;
 pub(crate) mod ranking;
+pub(crate) mod reclaim;
 pub(crate) mod storage;
 mod thresholds;
 mod watch;

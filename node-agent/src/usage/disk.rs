@@ -16,7 +16,7 @@ use nix::sys::statfs::{OVERLAYFS_SUPER_MAGIC, statfs};
 use nix::sys::statvfs::statvfs;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, Statx, StatxFlags};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::fs::{DirEntry, File};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -38,6 +38,8 @@ pub(crate) struct PodFiles {
     pub(crate) claims: Vec<(String, String, PathBuf)>,
     /// Directories of the agent's volumes to which the pod can write, with their sizes in bytes.
     local_claims: BTreeMap<PathBuf, u64>,
+    /// Paths in the containers at which a `subPath` is mounted, without the leading slash.
+    sub_path_mounts: BTreeSet<PathBuf>,
     /// The pod's own directory.
     directory: PathBuf,
     /// Logs, one directory for each container.
@@ -90,6 +92,11 @@ impl PodFiles {
             let size = bound.spec.as_ref()?.capacity.get("storage").and_then(quantity_value);
             Some((place, u64::try_from(size.unwrap_or(0) / MILLI_PER_UNIT).unwrap_or(0)))
         });
+        let specified = spec_of(pod).containers.iter().chain(&spec_of(pod).init_containers);
+        let sub_path_mounts = specified
+            .flat_map(|container| &container.volume_mounts)
+            .filter(|mount| !mount.sub_path.is_empty() || !mount.sub_path_expr.is_empty())
+            .map(|mount| PathBuf::from(mount.mount_path.trim_start_matches('/')));
         Some(Self {
             pod: identity.clone(),
             volumes: own
@@ -97,6 +104,7 @@ impl PodFiles {
                 .collect(),
             claims: claims.collect(),
             local_claims: local_claims.collect(),
+            sub_path_mounts: sub_path_mounts.collect(),
             directory: layout.pod(&identity.uid).ok()?,
             logs: layout.logs().of_pod(identity).ok()?,
             containers: containers
@@ -160,7 +168,8 @@ impl PodFiles {
         if scans.any(|scan| is_cut_short(*scan)) {
             return all;
         }
-        let mut sum = deleted_files(processes, &devices).unwrap_or(all);
+        let deleted = deleted_files(Path::new("/proc"), processes, &self.sub_path_mounts, &devices);
+        let mut sum = deleted.unwrap_or(all);
         for (place, size_bytes) in &self.local_claims {
             if device(place).is_some_and(|found| devices.contains(&found)) {
                 let scan = used(place);
@@ -186,22 +195,54 @@ pub(crate) fn all_in_use(place: &Path) -> DiskUse {
     }
 }
 
-/// Returns the space of the deleted files that processes have open or mapped, on one of `devices` or in a container's root file
-/// system. Returns `None` if they hold more than [`limits::MEASURED_ENTRIES_MAX`] files.
-fn deleted_files(processes: &BTreeSet<i32>, devices: &[u64]) -> Option<DiskUse> {
-    let lists = processes
-        .iter()
-        .flat_map(|process| ["fd", "map_files"].map(|list| format!("/proc/{process}/{list}")));
-    let links = lists
-        .filter_map(|list| std::fs::read_dir(list).ok())
-        .flatten()
-        .flatten();
+/// Lists a directory. It can have disappeared.
+fn entries(directory: PathBuf) -> impl Iterator<Item = DirEntry> {
+    std::fs::read_dir(directory).into_iter().flatten().flatten()
+}
+
+/// Returns the directories of a process's threads in `proc`, from the first one that runs. A main thread that has ended shows no files.
+fn threads(proc: &Path, process: i32) -> Vec<PathBuf> {
+    // Unlike `PID/task/TID`, the directory `TID` has `map_files`.
+    let tasks = entries(proc.join(format!("{process}/task")));
+    let mut threads: Vec<PathBuf> = tasks.map(|task| proc.join(task.file_name())).collect();
+    // The main thread comes first, because others can be short-lived.
+    let main = proc.join(process.to_string());
+    threads.sort_by(|left, right| (*left != main, left).cmp(&(*right != main, right)));
+    threads
+        .into_iter()
+        .skip_while(|thread| !thread.join("root").exists())
+        .collect()
+}
+
+/// Returns the space of the deleted files that processes have open, mapped, or mounted at one of `mounts`. The files must be on one
+/// of `devices` or in a container's root file system. Returns `None` if the processes hold more than
+/// [`limits::MEASURED_ENTRIES_MAX`] files.
+fn deleted_files(
+    proc: &Path,
+    processes: &BTreeSet<i32>,
+    mounts: &BTreeSet<PathBuf>,
+    devices: &[u64],
+) -> Option<DiskUse> {
+    let (mut first, mut further) = (Vec::new(), Vec::new());
+    for process in processes {
+        let mut threads = threads(proc, *process).into_iter();
+        first.extend(threads.next());
+        further.extend(threads);
+    }
+    let links_in = |list: PathBuf| entries(list).map(|link| link.path());
+    let of_processes = first.iter().flat_map(|thread| {
+        let mounted = mounts.iter().map(move |mount| thread.join("root").join(mount));
+        let open = links_in(thread.join("fd"));
+        open.chain(links_in(thread.join("map_files"))).chain(mounted)
+    });
+    // A thread can have its own table of files.
+    let of_threads = further.iter().flat_map(|thread| links_in(thread.join("fd")));
+    let links = of_processes.chain(of_threads.take(limits::MEASURED_THREAD_FILES_MAX));
     let (mut sum, mut seen) = (DiskUse::default(), BTreeSet::new());
     for (count, link) in (0_u64..).zip(links) {
         if count >= limits::MEASURED_ENTRIES_MAX {
             return None;
         }
-        let link = link.path();
         // The flag avoids a wait for the server of a network file system.
         let found = rustix::fs::statx(CWD, &link, AtFlags::STATX_DONT_SYNC, StatxFlags::BASIC_STATS);
         let Some(file) = found.ok().filter(|file| file.stx_nlink == 0) else {
@@ -243,8 +284,7 @@ fn add_below(directory: &Path, (device, depth): (u64, usize), sum: &mut DiskUse)
         return true;
     };
     // This path stays short at every depth, and leads through no link that a container has made meanwhile.
-    let entries = std::fs::read_dir(format!("/proc/self/fd/{}", opened.as_raw_fd()));
-    for entry in entries.into_iter().flatten().flatten() {
+    for entry in entries(format!("/proc/self/fd/{}", opened.as_raw_fd()).into()) {
         if is_cut_short(*sum) {
             break;
         }
@@ -383,6 +423,40 @@ mod tests {
         holder.kill().unwrap();
         holder.wait().unwrap();
         assert_eq!((before, after), (0, 1));
+    }
+
+    #[test]
+    fn a_deleted_file_counts_after_the_main_thread_has_ended_and_in_a_sub_path() {
+        let proc = tempfile::tempdir().unwrap();
+        let at = |path: &str| proc.path().join(path);
+        // The main thread 1 has ended, so it has no root.
+        for directory in ["1/task/1", "1/task/2", "1/task/3", "2/root", "3/root"] {
+            std::fs::create_dir_all(at(directory)).unwrap();
+        }
+        let link_to = |file: &File, link: &str| {
+            std::fs::create_dir_all(at(link).parent().unwrap()).unwrap();
+            std::os::unix::fs::symlink(format!("/proc/self/fd/{}", file.as_raw_fd()), at(link)).unwrap();
+        };
+        let files = ["2/fd/0", "2/map_files/0", "2/root/etc/part", "3/fd/0"].map(|link| {
+            let file = File::create(at("data")).unwrap();
+            std::fs::remove_file(at("data")).unwrap();
+            link_to(&file, link);
+            file
+        });
+        let devices = [files[0].metadata().unwrap().dev()];
+        let mounts = BTreeSet::from([PathBuf::from("etc/part")]);
+        let count = || deleted_files(proc.path(), &BTreeSet::from([1]), &mounts, &devices).map(|sum| sum.inodes);
+        assert_eq!(count(), Some(4));
+
+        // Further threads have a limit, and exceeding it does not count as hiding.
+        std::fs::remove_file(at("3/fd/0")).unwrap();
+        std::fs::write(at("plain"), []).unwrap();
+        for number in 0..limits::MEASURED_THREAD_FILES_MAX {
+            std::fs::hard_link(at("plain"), at(&format!("3/fd/{number}"))).unwrap();
+        }
+        std::fs::create_dir(at("1/task/4")).unwrap();
+        link_to(&files[3], "4/fd/0");
+        assert_eq!(count(), Some(3));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Runs measurements that can block for ever, because their path can be on a network share or a FUSE mount that does not respond.
 //!
 //! A blocked thread cannot be cancelled. So each key has at most one thread, and callers wait for it only until its deadline.
+//! The threads are not from tokio's blocking pool: the starts of pods need that pool, and the agent's exit waits for it.
 
 use crate::limits;
 use futures::StreamExt as _;
@@ -31,7 +32,7 @@ impl<V> Started<V> {
 pub(crate) struct Measurer<K, V>(Arc<Mutex<BTreeMap<K, Started<V>>>>);
 
 impl<K: Clone + Ord, V: Clone + Send + Sync + 'static> Measurer<K, V> {
-    /// Runs the jobs in blocking threads, one after the other while they are fast. Leaves out each that takes longer than `patience`:
+    /// Runs the jobs in their own threads, one after the other while they are fast. Leaves out each that takes longer than `patience`:
     /// a later call gets its result.
     pub(crate) async fn measure<F>(&self, jobs: Vec<(K, F)>, patience: Duration) -> BTreeMap<K, V>
     where
@@ -57,9 +58,9 @@ impl<K: Clone + Ord, V: Clone + Send + Sync + 'static> Measurer<K, V> {
         F: FnOnce() -> V + Send + 'static,
     {
         let Started { deadline, mut result } = self.start(key.clone(), job, patience);
-        let has_panicked = matches!(timeout_at(deadline, result.wait_for(Option::is_some)).await, Ok(Err(_)));
+        let has_failed = matches!(timeout_at(deadline, result.wait_for(Option::is_some)).await, Ok(Err(_)));
         let ended = result.borrow().clone();
-        if ended.is_some() || has_panicked {
+        if ended.is_some() || has_failed {
             let mut started = self.started();
             // Another caller can have taken the result and started the next measurement.
             if started
@@ -76,10 +77,13 @@ impl<K: Clone + Ord, V: Clone + Send + Sync + 'static> Measurer<K, V> {
     fn start(&self, key: K, job: impl FnOnce() -> V + Send + 'static, patience: Duration) -> Started<V> {
         let start = || {
             let (sender, result) = watch::channel(None);
-            tokio::task::spawn_blocking(move || {
+            let spawned = std::thread::Builder::new().name("measurer".to_owned()).spawn(move || {
                 let value = job();
                 sender.send_replace(Some((Instant::now(), value)));
             });
+            if let Err(error) = spawned {
+                tracing::warn!(%error, "cannot start a thread for a measurement");
+            }
             let deadline = Instant::now() + patience;
             Started { deadline, result }
         };
@@ -130,6 +134,18 @@ mod tests {
         assert_eq!(measurer.measure(jobs(&[0], 8), LONG).await[&0], 8);
     }
 
+    #[test]
+    fn a_blocked_measurement_does_not_delay_the_exit() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build()
+            .unwrap();
+        let measurer = Measurer::default();
+        let sender = runtime.block_on(block(&measurer));
+        drop(runtime);
+        sender.send(7).unwrap();
+    }
+
     #[tokio::test]
     async fn an_old_result_is_dropped() {
         let measurer = Measurer::default();
@@ -137,6 +153,7 @@ mod tests {
         unblock(&measurer, &sender).await;
         tokio::time::pause();
         tokio::time::advance(limits::LATE_MEASUREMENT_AGE_MAX).await;
+        tokio::time::resume();
         assert_eq!(measurer.measure(jobs(&[0], 8), LONG).await[&0], 8);
     }
 }

@@ -365,7 +365,7 @@ impl Driver {
             Event::Exited => self.list_at = Instant::now(),
             Event::Measured(survey) => self.on_measured(&survey),
             Event::PluginsChanged => self.on_plugins_changed(),
-            Event::Collected => self.measure_at = Instant::now(),
+            Event::Collected => self.on_collected(),
             Event::Manifests(found) => self.take_manifests(found),
             Event::MirrorChanged(name) => self.on_mirror_changed(&name),
             Event::Locked(lock) => self.hold_machine(lock),

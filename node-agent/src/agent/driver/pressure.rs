@@ -14,6 +14,7 @@ use crate::pod::resources::{self, Amounts, MILLI_PER_UNIT, QosClass, container_r
 use crate::pod::spec::spec_of;
 use crate::pressure::images::{ImageBook, surplus_bytes};
 use crate::pressure::ranking::{self, ContainerUse, PodUse};
+use crate::pressure::reclaim::ReclaimWait;
 use crate::pressure::storage::{self, PodDisk};
 use crate::pressure::{Condition, PressurePolicy, PressureWatch, Shortage, Signal, Supplies, node_conditions};
 use crate::runtime::{ContainerInfo, DiskUse, Runtime, RuntimeError};
@@ -48,8 +49,9 @@ type PodMeasurer = Measurer<String, (PodDisk, Option<DiskUse>)>;
 pub(super) struct Relief {
     policy: PressurePolicy,
     watch: PressureWatch,
-    /// For the present shortage of disk space, everything without use was removed.
+    /// For the present shortage of disk space, the removal of everything without use has begun.
     has_collected: bool,
+    reclaim: ReclaimWait,
     /// Pod that was evicted last, and when.
     evicted: Option<(String, Instant)>,
     images: Arc<Mutex<ImageBook>>,
@@ -65,6 +67,7 @@ impl Relief {
             policy,
             watch: PressureWatch::default(),
             has_collected: false,
+            reclaim: ReclaimWait::default(),
             evicted: None,
             images: Arc::default(),
             collect_images_at: Instant::now() + limits::IMAGE_COLLECTION_PERIOD,
@@ -89,8 +92,8 @@ impl Driver {
             .filter_map(|state| PodFiles::of(&state.identity, state.pod.as_ref()?, &state.observed.containers, places));
         let files: Arc<Vec<PodFiles>> = Arc::new(files.collect());
         self.pod_files.send_replace(Arc::clone(&files));
-        // A survey that starts while an evicted pod frees its space must not lead to another eviction.
-        let is_complete = self.relief.has_collected && !self.awaits_evicted();
+        // A survey that starts while the node frees space must not lead to an eviction.
+        let is_complete = self.relief.has_collected && !self.awaits_space();
         let (runtime, events) = (Arc::clone(&self.context.runtime), self.own_events.clone());
         let (nodefs, images) = (
             self.context.layout.root().to_owned(),
@@ -167,14 +170,20 @@ impl Driver {
         let message = format!("Attempting to reclaim {resource}");
         let event = PodEvent::warning("EvictionThresholdMet", message);
         self.context.events.tell_of_node(event);
-        if signal.condition() == Condition::Disk && !self.relief.has_collected {
-            self.relief.has_collected = true;
+        let is_disk = signal.condition() == Condition::Disk;
+        if is_disk {
             self.set_reclaiming(true);
-            self.collect_images(u64::MAX);
-            return;
-        }
-        let is_known = signal.condition() != Condition::Disk || survey.is_complete;
-        if !is_known || self.awaits_evicted() {
+            if !self.relief.has_collected {
+                self.relief.has_collected = true;
+                self.relief.reclaim.begin(Now::read().tick);
+                self.collect_images(u64::MAX);
+                return;
+            }
+            // A pod can have ended during the survey.
+            if !survey.is_complete || self.awaits_space() {
+                return;
+            }
+        } else if self.awaits_evicted() {
             return;
         }
         let measurement = self.measurements.borrow().clone();
@@ -192,16 +201,31 @@ impl Driver {
         };
         let message = ranking::message(shortage, pod);
         self.context.counts.evicted(signal.name());
+        if is_disk {
+            let freeing = self.freeing_pods();
+            self.relief.reclaim.note_eviction(freeing, Now::read().tick);
+        }
         self.relief.evicted = Some((pod.uid.clone(), Instant::now()));
         self.end_by_node(&pod.uid, EndedByNode::evicted(message, limits::EVICTION_GRACE_SECONDS));
     }
 
-    /// Returns true while the last evicted pod ends, and while its files are removed. Its resources may be enough.
+    /// Returns the uids of the ended pods whose files are still to be removed.
+    fn freeing_pods(&self) -> BTreeSet<String> {
+        let freeing = self.pods.iter().filter(|(_, state)| state.frees_space());
+        freeing.map(|(uid, _)| uid.clone()).collect()
+    }
+
+    /// Returns true while images or the files of ended pods are removed. Their space may be enough.
+    fn awaits_space(&self) -> bool {
+        self.relief.reclaim.is_waiting(&self.freeing_pods(), Now::read().tick)
+    }
+
+    /// Returns true while the last evicted pod has processes or mounted volumes. Its memory or process ids may be enough.
     fn awaits_evicted(&self) -> bool {
         self.relief.evicted.as_ref().is_some_and(|(uid, since)| {
             let state = self.pods.get(uid);
             let runs = state.is_some_and(|state| state.observed.containers.iter().any(may_run));
-            let frees = state.is_some_and(|state| state.observed.reclaims_space && state.observed.journal.has_data);
+            let frees = state.is_some_and(|state| state.observed.journal.holds_volumes);
             (runs || frees) && since.elapsed() < limits::EVICTION_WAIT
         })
     }
@@ -229,7 +253,15 @@ impl Driver {
         self.collect_images(surplus);
     }
 
+    pub(super) fn on_collected(&mut self) {
+        self.relief.reclaim.end_collection();
+        self.measure_at = Instant::now();
+    }
+
     fn collect_images(&mut self, wanted_bytes: u64) {
+        if wanted_bytes > 0 {
+            self.relief.reclaim.begin_collection();
+        }
         let containers = self.pods.values().flat_map(|state| state.observed.containers.clone());
         let containers: Vec<ContainerInfo> = containers.collect();
         let (runtime, book) = (Arc::clone(&self.context.runtime), Arc::clone(&self.relief.images));
@@ -261,22 +293,11 @@ async fn survey(
         runtime.writable_layers().await
     };
     let layers = Arc::new(layers.unwrap_or_default());
-    let images = imagefs.clone();
-    let of_node = tokio::task::spawn_blocking(move || (all_in_use(&nodefs), supplies(nodefs, images)));
-    let Ok((whole_disk, supplies)) = of_node.await else {
-        return Survey::default();
-    };
-    let mut survey = Survey {
-        supplies,
-        is_complete,
-        ..Survey::default()
-    };
-    let mut jobs = Vec::new();
+    let (mut jobs, mut ranked) = (Vec::new(), Vec::new());
     for pod in files {
         let (uid, layers, images) = (pod.pod.uid.clone(), Arc::clone(&layers), imagefs.clone());
         if is_complete {
-            // A pod that is not measured in time could hide anything.
-            survey.hidden.insert(uid.clone(), whole_disk);
+            ranked.push(uid.clone());
         }
         jobs.push((uid, move || {
             let disk = pod.measure(&layers, images.as_deref());
@@ -285,13 +306,24 @@ async fn survey(
             (disk, hidden)
         }));
     }
-    for (uid, (disk, hidden)) in measurer.measure(jobs, limits::SURVEY_MEASUREMENT_TIMEOUT).await {
-        if let Some(hidden) = hidden.filter(|_| is_complete) {
-            survey.hidden.insert(uid.clone(), hidden);
-        }
-        survey.disks.insert(uid, disk);
+    let measured = measurer.measure(jobs, limits::SURVEY_MEASUREMENT_TIMEOUT).await;
+    // The supplies come last, because a shortage can end while the pods are measured.
+    let of_node = tokio::task::spawn_blocking(move || (all_in_use(&nodefs), supplies(nodefs, imagefs)));
+    let Ok((whole_disk, supplies)) = of_node.await else {
+        return Survey::default();
+    };
+    let hidden = ranked.into_iter().map(|uid| {
+        // A pod that is not measured in time could hide anything.
+        let hidden = measured.get(&uid).and_then(|(_, hidden)| *hidden);
+        (uid, hidden.unwrap_or(whole_disk))
+    });
+    let hidden = hidden.collect();
+    Survey {
+        supplies,
+        disks: measured.into_iter().map(|(uid, (disk, _))| (uid, disk)).collect(),
+        hidden,
+        is_complete,
     }
-    survey
 }
 
 /// Measures what the node has left. Touches no path of a pod.
