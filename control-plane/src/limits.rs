@@ -510,7 +510,28 @@ pub const OPEN_REQUEST_BYTES: usize = 16 << 10;
 /// Estimated memory of headers and path, in bytes for each of their bytes. They keep the buffer that they arrived in.
 pub const HEAD_BYTES_A_BYTE: usize = 2;
 
-/// Size that is counted for a request without credentials before its body, in bytes. Its headers can be as large.
+/// Estimated memory of one decoded header without its text, in bytes.
+pub const HEADER_ENTRY_BYTES: usize = 256;
+
+/// Estimated memory up to which a request's head is ordinary, in bytes. The rest of a larger one counts among the unfinished messages
+/// of its caller while the request waits or its response is a stream.
+pub const ORDINARY_HEAD_BYTES: usize = 16 << 10;
+
+/// Size that is counted for an HTTP/2 head whose further frames have not arrived, in bytes.
+pub const UNFINISHED_HEAD_BYTES: usize = 256 << 10;
+
+/// Largest encoded trailers of an HTTP/2 request, in bytes. Kubernetes and gRPC send none. Servers and administrators are exempt.
+pub const TRAILERS_MAX_BYTES: usize = 64;
+
+/// Input after which an HTTP/2 connection passes on its requests before it reads more, in bytes. Servers and administrators are
+/// exempt. It must hold more than [`PENDING_RESET_STREAMS_MAX`] small requests, so that a rapid reset is noticed.
+pub const POLL_READ_BYTES: usize = 64 << 10;
+
+/// Estimated memory of the HTTP/2 requests whose tasks have not started, at which connections stop reading, in bytes. Connections
+/// without a certificate have this much together, and so have the users and nodes with one.
+pub const QUEUED_REQUESTS_BYTES: usize = 32 << 20;
+
+/// Size that is counted for a request without credentials before its body, in bytes.
 pub const STRANGER_HEAD_BYTES: usize = 64 << 10;
 
 /// Maximum size that is counted for one request without credentials, in bytes.

@@ -20,6 +20,7 @@ use tokio::time::Sleep;
 use tonic::Status;
 
 use super::{
+    heads::head_bytes,
     items::{ItemCounter, Nesting},
     rest::ProxiedPath,
 };
@@ -266,13 +267,9 @@ impl Paced {
 
     /// Counts the head and the last message of an identified caller until the result is dropped, too.
     pub(super) fn receipt(&mut self, head: &Parts) -> Arc<Receipt> {
-        let headers = head.headers.iter();
-        let header_bytes: usize = headers.map(|(name, value)| name.as_str().len() + value.len()).sum();
-        let path_bytes = head.uri.path_and_query().map_or(0, |path| path.as_str().len());
-        let host_bytes = head.uri.authority().map_or(0, |host| host.as_str().len());
-        let sent_bytes = header_bytes + path_bytes + host_bytes + head.method.as_str().len();
         let receipt = Arc::new(Receipt {
-            head_bytes: limits::OPEN_REQUEST_BYTES + sent_bytes * limits::HEAD_BYTES_A_BYTE,
+            // `CountedHead` counts the rest of a larger head.
+            head_bytes: limits::OPEN_REQUEST_BYTES + head_bytes(head).min(limits::ORDINARY_HEAD_BYTES),
             head: OnceLock::new(),
             message: OnceLock::new(),
         });

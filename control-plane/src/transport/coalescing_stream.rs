@@ -69,15 +69,12 @@ pub(super) fn coalesce<S>(inner: S) -> (CoalescingStream<S>, Sender<S>) {
 impl<S: AsyncWrite + Unpin> Sender<S> {
     /// Runs the connection to its end, and sends what it writes. If `others_write` returns true, it yields before
     /// sending, so that other responses can add data.
-    pub(super) async fn drive<C, E>(
-        &self,
-        mut connection: Pin<&mut C>,
-        others_write: impl Fn() -> bool,
-    ) -> Result<(), E>
+    pub(super) async fn drive<C, E>(&self, connection: C, others_write: impl Fn() -> bool) -> Result<(), E>
     where
         C: Future<Output = Result<(), E>>,
         E: From<io::Error>,
     {
+        let mut connection = pin!(connection);
         let gate = Arc::<YieldGate>::default();
         let connection_waker = Waker::from(Arc::new(ConnectionWaker(Arc::clone(&gate))));
         let gate_waker = Waker::from(Arc::new(GateWaker(Arc::clone(&gate))));

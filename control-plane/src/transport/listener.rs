@@ -34,7 +34,9 @@ use super::{
     connections::{ConnectionSlots, CountedConnection, origin_of},
     etcd::EtcdDirect,
     handover::Handover,
+    heads::{CountedHead, QueuedRequests},
     held_body::HeldBody,
+    intake::{Intake, LimitedStream, PollBytes},
     unsent::UnsentResponses,
 };
 use crate::{
@@ -137,6 +139,9 @@ struct Shared {
     bounds: Bounds,
     /// Bytes of unfinished messages on all connections.
     unfinished: Arc<PortBudgets>,
+    /// Requests of users and nodes with a certificate.
+    queued: Arc<QueuedRequests>,
+    queued_without_certificate: Arc<QueuedRequests>,
     shutdown: CancellationToken,
 }
 
@@ -244,6 +249,8 @@ impl BoundListener {
             http_without_certificate: http_builder(self.bounds.headers, limits::STREAMS_WITHOUT_CERTIFICATE_MAX),
             bounds: self.bounds,
             unfinished: PortBudgets::new(self.bounds.port_bytes),
+            queued: Arc::default(),
+            queued_without_certificate: Arc::default(),
             shutdown: shutdown.clone(),
         });
         let room = Arc::new(Semaphore::new(self.bounds.connections));
@@ -440,18 +447,27 @@ async fn serve_requests(
         AllowedClients::ServersOnly | AllowedClients::EtcdClients => Some(Arc::clone(&port.trusted)),
     };
     // Without a certificate, each request chooses its limit of the port.
-    let (builder, unidentified) = if own.is_some() {
-        (&shared.http, None)
+    let (builder, queue, unidentified) = if own.is_some() {
+        (&shared.http, Arc::clone(&shared.queued), None)
     } else {
         (
             &shared.http_without_certificate,
+            Arc::clone(&shared.queued_without_certificate),
             Some((Arc::clone(port), counted.clone())),
         )
     };
     let is_trusted = own.as_ref().is_some_and(|own| Arc::ptr_eq(own, &port.trusted));
     let allowance = (!is_trusted).then(|| Allowance::new(own.clone(), stalled.clone()));
     let unsent = allowance.clone().map(UnsentResponses::new);
-    let backlog = allowance.map(Backlog::new);
+    let backlog = allowance.clone().map(Backlog::new);
+    let read = PollBytes::default();
+    let intake = allowance.clone().map(|allowance| {
+        let stranger = own
+            .is_none()
+            .then(|| BodySender::new(Arc::clone(port), origin_of(address.ip())));
+        Intake::new(read.clone(), Arc::clone(&queue), allowance, stranger)
+    });
+    let stream = LimitedStream { inner: stream, intake };
     let reading = backlog.clone();
     let stream = InspectReader::new(stream, move |bytes: &[u8]| {
         if let Some(backlog) = &reading {
@@ -471,6 +487,9 @@ async fn serve_requests(
             head.extensions.insert(BodySender::new(Arc::clone(port), origin));
             head.extensions.insert(counted.clone());
         }
+        let counted_head = allowance
+            .clone()
+            .map(|allowance| CountedHead::new(&mut head, &queue, allowance));
         let mut body = Paced::new(body, &head, budgets.clone(), bounds.message);
         let receipt = (!is_trusted).then(|| body.receipt(&head));
         // HTTP/1.1 has one response at a time.
@@ -493,7 +512,11 @@ async fn serve_requests(
                         Some(backlog) => backlog.count(Body::new(body), sender.clone()),
                         None => Body::new(body),
                     });
-                    route(router, request, connection, &stalled).await
+                    let handler = pin!(route(router, request, connection, &stalled));
+                    match counted_head {
+                        Some(head) => head.serve(handler).await,
+                        None => handler.await,
+                    }
                 }
             };
             drop(receipt);
@@ -517,14 +540,15 @@ async fn serve_requests(
     };
     let outcome = tokio::select! {
         biased;
-        outcome = sender.drive(connection.as_mut(), several_open) => outcome,
+        outcome = sender.drive(read.run(connection.as_mut()), several_open) => outcome,
         () = stalled.cancelled() => {
-            tracing::info!(%address, "closed connection: client stopped reading the response");
+            tracing::info!(%address, "closed connection: client stopped reading the response, or holds too much memory");
             return;
         }
         () = over => {
             connection.as_mut().graceful_shutdown();
-            match tokio::time::timeout(limits::SHUTDOWN_GRACE, sender.drive(connection.as_mut(), several_open)).await {
+            let rest = sender.drive(read.run(connection.as_mut()), several_open);
+            match tokio::time::timeout(limits::SHUTDOWN_GRACE, rest).await {
                 Ok(outcome) => outcome,
                 Err(_) => Ok(()),
             }

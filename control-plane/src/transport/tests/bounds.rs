@@ -21,7 +21,10 @@ use trireme_logic::testing::mk_pod;
 use trireme_proto::api::core::v1::Pod;
 use trireme_proto::v1::{DiscoverRequest, ResourceRef, WatchEvent, WatchRequest, resources_client::ResourcesClient};
 
-use super::{super::listener::Bounds, *};
+use super::{
+    super::{intake::tests::frame, listener::Bounds},
+    *,
+};
 use crate::pki::client_config;
 
 /// Time limit of steps that should take well under a second.
@@ -379,6 +382,53 @@ async fn responses_behind_a_closed_window_are_limited() {
     let ended = tokio::time::timeout(PATIENCE, driver).await;
     drop(ended.expect("the server closes the connection"));
     drop(unread);
+}
+
+#[tokio::test]
+async fn indexed_headers_and_trailers_are_limited() {
+    let bounds = Bounds {
+        port_bytes: 0,
+        ..Bounds::default()
+    };
+    let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
+    // A call that waits for its message, and the header `a` with 1,800 references to it, in HPACK.
+    let call = b"\x83\x87\x04\x1c/grpc.health.v1.Health/Check\x01\x01x\x0f\x10\x10application/grpc".to_vec();
+    let many = [b"\x40\x01a\x00".to_vec(), vec![0xbe; 1_800]].concat();
+    let large = [call.as_slice(), many.as_slice()].concat();
+    let (headers, end_stream, end_headers) = (1, 1, 4);
+    let waiting = frame(headers, end_headers, &large);
+    let unfinished = frame(headers, 0, &large);
+    let trailers = [
+        frame(headers, end_headers, &call),
+        frame(headers, end_headers | end_stream, &many),
+    ]
+    .concat();
+    for frames in [waiting, unfinished, trailers] {
+        let mut stream = access::connect(&server, None).await;
+        // The preface, and empty settings.
+        let mut input = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00".to_vec();
+        input.extend(frames);
+        stream.write_all(&input).await.expect("sent");
+        closed(stream).await;
+    }
+    served(&server.admin()).await;
+}
+
+#[tokio::test]
+async fn large_heads_are_served_while_they_fit() {
+    let server = TestServer::start().await;
+    let io = TokioIo::new(access::connect(&server, None).await);
+    let (mut sender, driver) = http2::handshake(TokioExecutor::new(), io).await.expect("HTTP/2");
+    tokio::spawn(driver);
+    let responses = (0..10).map(|_| {
+        let request = http::Request::get("https://localhost/healthz").header("x-token", "y".repeat(30_000));
+        let request = (0..300).fold(request, |request, group| request.header("x-group", format!("g{group}")));
+        sender.send_request(request.body(Empty::<Bytes>::new()).expect("a request"))
+    });
+    let responses = tokio::time::timeout(PATIENCE, futures::future::join_all(responses)).await;
+    for response in responses.expect("in time") {
+        assert_eq!(response.expect("a response").status(), 200);
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,282 @@
+//! Limits the header blocks that an HTTP/2 connection decodes before a request can count them (invariant I9).
+//!
+//! The HTTP/2 library decodes all input that it can read before it passes on the first request. It also keeps unfinished heads, and
+//! trailers that no handler reads.
+
+use std::{
+    future::poll_fn,
+    io,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    task::{Context, Poll, ready},
+};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::{
+    allowance::Allowance,
+    authority::{FRAME_HEADER_BYTES, HEADERS, PREFACE},
+    body::BodySender,
+    heads::QueuedRequests,
+};
+use crate::{auth::Slot, limits};
+
+const PUSH_PROMISE: u8 = 5;
+const CONTINUATION: u8 = 9;
+const END_HEADERS: u8 = 0x4;
+
+/// Follows the frames of a connection's input. Pure.
+#[derive(Debug, Default)]
+struct FrameScanner {
+    /// Number of received bytes of the preface.
+    preface_bytes: usize,
+    is_http1: bool,
+    header: [u8; FRAME_HEADER_BYTES],
+    header_bytes: usize,
+    /// Bytes of the current frame that have not arrived.
+    missing: usize,
+    newest_stream: u32,
+    /// True from the first frame of a header block with several frames to the end of its last.
+    is_in_block: bool,
+    /// True if the current frame is the last of a header block.
+    ends_block: bool,
+}
+
+impl FrameScanner {
+    fn is_http2(&self) -> bool {
+        self.preface_bytes == PREFACE.len()
+    }
+
+    fn scan(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let expected = &PREFACE[self.preface_bytes..];
+        let (preface, mut bytes) = bytes.split_at(bytes.len().min(expected.len()));
+        self.is_http1 |= !expected.starts_with(preface);
+        if self.is_http1 {
+            return Ok(());
+        }
+        self.preface_bytes += preface.len();
+        loop {
+            let skipped = self.missing.min(bytes.len());
+            self.missing -= skipped;
+            if self.missing == 0 && std::mem::take(&mut self.ends_block) {
+                self.is_in_block = false;
+            }
+            let Some((byte, rest)) = bytes[skipped..].split_first() else {
+                return Ok(());
+            };
+            bytes = rest;
+            self.header[self.header_bytes] = *byte;
+            self.header_bytes = (self.header_bytes + 1) % FRAME_HEADER_BYTES;
+            if self.header_bytes == 0 {
+                self.begin_frame()?;
+            }
+        }
+    }
+
+    fn begin_frame(&mut self) -> io::Result<()> {
+        let [high, middle, low, kind, flags, stream @ ..] = self.header;
+        self.missing = usize::from(high) << 16 | usize::from(middle) << 8 | usize::from(low);
+        if matches!(kind, HEADERS | PUSH_PROMISE | CONTINUATION) {
+            self.ends_block = flags & END_HEADERS != 0;
+            self.is_in_block |= !self.ends_block;
+        }
+        if kind == HEADERS {
+            // The first bit is reserved.
+            let stream = u32::from_be_bytes(stream) & (u32::MAX >> 1);
+            if stream <= self.newest_stream && (self.missing > limits::TRAILERS_MAX_BYTES || !self.ends_block) {
+                return Err(io::Error::other(format!(
+                    "the trailers of a request have more than {} bytes; send them as headers",
+                    limits::TRAILERS_MAX_BYTES
+                )));
+            }
+            self.newest_stream = self.newest_stream.max(stream);
+        }
+        Ok(())
+    }
+}
+
+/// Bytes that a connection has read in its current poll. The HTTP/2 library passes on all decoded requests before a poll ends.
+#[derive(Debug, Clone, Default)]
+pub(super) struct PollBytes(Arc<AtomicUsize>);
+
+impl PollBytes {
+    /// Runs a connection, and starts the count anew for each poll.
+    pub(super) async fn run<C: Future<Output = T>, T>(&self, mut connection: Pin<&mut C>) -> T {
+        poll_fn(|context| {
+            self.0.store(0, Ordering::Relaxed);
+            connection.as_mut().poll(context)
+        })
+        .await
+    }
+}
+
+/// Limits on the input of one connection.
+pub(super) struct Intake {
+    frames: FrameScanner,
+    read: PollBytes,
+    queue: Arc<QueuedRequests>,
+    allowance: Allowance,
+    /// The address of a connection without a certificate.
+    stranger: Option<BodySender>,
+    unfinished_head: Option<Slot>,
+}
+
+impl Intake {
+    pub(super) fn new(
+        read: PollBytes,
+        queue: Arc<QueuedRequests>,
+        allowance: Allowance,
+        stranger: Option<BodySender>,
+    ) -> Self {
+        Self {
+            frames: FrameScanner::default(),
+            read,
+            queue,
+            allowance,
+            stranger,
+            unfinished_head: None,
+        }
+    }
+
+    fn poll_room(&self, context: &Context<'_>) -> Poll<()> {
+        if !self.frames.is_http2() {
+            return Poll::Ready(());
+        }
+        if self.read.0.load(Ordering::Relaxed) >= limits::POLL_READ_BYTES {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        self.queue.poll_room(context)
+    }
+
+    fn receive(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.read.0.fetch_add(bytes.len(), Ordering::Relaxed);
+        self.frames.scan(bytes)?;
+        if !self.frames.is_in_block {
+            self.unfinished_head = None;
+        } else if self.unfinished_head.is_none() {
+            let slot = self
+                .allowance
+                .take(limits::UNFINISHED_HEAD_BYTES, self.stranger.as_ref());
+            let refused = || io::Error::other("the caller has too many unfinished requests; send fewer at a time");
+            self.unfinished_head = Some(slot.ok_or_else(refused)?);
+        }
+        Ok(())
+    }
+}
+
+/// A stream whose input has the limits of an [`Intake`].
+pub(super) struct LimitedStream<S> {
+    pub(super) inner: S,
+    /// `None` for a trusted client.
+    pub(super) intake: Option<Intake>,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for LimitedStream<S> {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Self { inner, intake } = self.get_mut();
+        let Some(intake) = intake else {
+            return Pin::new(inner).poll_read(context, buffer);
+        };
+        ready!(intake.poll_room(context));
+        let before = buffer.filled().len();
+        ready!(Pin::new(inner).poll_read(context, buffer))?;
+        let outcome = intake.receive(&buffer.filled()[before..]);
+        if outcome.is_err() {
+            buffer.set_filled(before);
+        }
+        Poll::Ready(outcome)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for LimitedStream<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::pin::pin;
+
+    use futures::FutureExt;
+    use tokio::io::AsyncReadExt;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+
+    /// Returns a frame of stream 1.
+    pub(in crate::transport) fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
+        let [_, high, middle, low] = u32::try_from(payload.len()).expect("it fits").to_be_bytes();
+        let mut frame = vec![high, middle, low, kind, flags, 0, 0, 0, 1];
+        frame.extend_from_slice(payload);
+        frame
+    }
+
+    fn limited<'a>(inner: &'a [u8], read: &PollBytes, queue: &Arc<QueuedRequests>) -> LimitedStream<&'a [u8]> {
+        let allowance = Allowance::new(None, CancellationToken::new());
+        let intake = Some(Intake::new(read.clone(), Arc::clone(queue), allowance, None));
+        LimitedStream { inner, intake }
+    }
+
+    #[test]
+    fn blocks_and_trailers_are_found_in_pieces_of_any_size() {
+        let (first, last) = (frame(HEADERS, 0, &[0; 99]), frame(CONTINUATION, END_HEADERS, &[0; 99]));
+        let trailers = |bytes: usize| frame(HEADERS, END_HEADERS, &vec![0; bytes]);
+        for size in [1, 7, 1_000] {
+            let mut frames = FrameScanner::default();
+            let mut is_in_block = |bytes: &[u8]| {
+                let outcome = bytes.chunks(size).try_for_each(|piece| frames.scan(piece));
+                outcome.ok().map(|()| frames.is_in_block)
+            };
+            assert_eq!(
+                is_in_block(&[PREFACE, first.as_slice(), &last[..50]].concat()),
+                Some(true)
+            );
+            assert_eq!(is_in_block(&last[50..]), Some(false));
+            assert_eq!(is_in_block(&trailers(limits::TRAILERS_MAX_BYTES)), Some(false));
+            assert_eq!(is_in_block(&trailers(limits::TRAILERS_MAX_BYTES + 1)), None);
+        }
+    }
+
+    #[test]
+    fn only_http2_reads_a_limited_amount_in_one_poll() {
+        for (start, expected) in [(PREFACE, 1), (b"GET /".as_slice(), 3)] {
+            let mut input = start.to_vec();
+            input.resize(3 * limits::POLL_READ_BYTES, 0);
+            let read = PollBytes::default();
+            let mut stream = limited(&input, &read, &Arc::default());
+            let (mut piece, mut pieces) = (vec![0; limits::POLL_READ_BYTES], 0);
+            while let Some(Ok(1..)) = stream.read(&mut piece).now_or_never() {
+                pieces += 1;
+            }
+            assert_eq!(pieces, expected);
+            let next = pin!(stream.read(&mut piece));
+            assert!(read.run(next).now_or_never().is_some());
+        }
+    }
+
+    #[tokio::test]
+    async fn reading_waits_until_queued_requests_have_started() {
+        let queue = Arc::<QueuedRequests>::default();
+        let mut stream = limited(PREFACE, &PollBytes::default(), &queue);
+        assert_eq!(stream.read(&mut [0; 99]).await.expect("read"), PREFACE.len());
+        let queued = queue.add(limits::QUEUED_REQUESTS_BYTES);
+        let mut reader = tokio::spawn(async move { stream.read(&mut [0; 99]).await.is_ok() });
+        tokio::task::yield_now().await;
+        assert!((&mut reader).now_or_never().is_none());
+        drop(queued);
+        assert!(reader.await.expect("no panic"));
+    }
+}
