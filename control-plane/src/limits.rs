@@ -25,6 +25,30 @@ pub const NAMESPACE_BYTES_A_FREE_BYTE: u64 = 2;
 /// Estimated memory up to which a Lease may grow while a server refuses growth, in bytes. Its holder and times vary in length.
 pub const LEASE_RENEWAL_MAX_BYTES: usize = 8 << 10;
 
+/// Largest footprint of an event that a node writes, in bytes. Agents cut off messages at half of it.
+pub const NODE_EVENT_MAX_BYTES: usize = 32 << 10;
+
+/// Largest footprint of a new mirror pod, in bytes.
+pub const MIRROR_POD_MAX_BYTES: usize = 128 << 10;
+
+/// Maximum number of mirror pods of one node.
+pub const MIRROR_PODS_PER_NODE: usize = 64;
+
+/// Largest footprint of any other object that a node writes, such as its Node and its CSINode, in bytes.
+pub const NODE_OBJECT_MAX_BYTES: usize = 2 << 20;
+
+/// Footprint that a node may give to the status of a pod or claim, in bytes for each byte of the rest of the object.
+pub const STATUS_BYTES_AN_OBJECT_BYTE: usize = 4;
+
+/// Footprint that such a status may have in addition, in bytes. It holds the messages.
+pub const STATUS_EXTRA_BYTES: usize = 512 << 10;
+
+/// Replaces [`STATUS_EXTRA_BYTES`] in a namespace that may not grow.
+pub const STATUS_EXTRA_BYTES_IN_SHORTAGE: usize = 32 << 10;
+
+/// Size at which each message of a pod's status is cut off if the status is too large, in bytes.
+pub const STATUS_MESSAGE_CUT_BYTES: usize = 256;
+
 /// Pause before data keys are read or applied again after a failure.
 pub const DATA_KEY_RETRY_PAUSE: Duration = Duration::from_secs(1);
 

@@ -37,6 +37,11 @@ pub trait Finder: Send + Sync {
     fn footprint_bytes(&self, _namespace: &str) -> usize {
         0
     }
+
+    /// Returns the number of mirror pods that are bound to a node.
+    fn mirror_pod_count(&self, _node: &str) -> usize {
+        0
+    }
 }
 
 /// Result of an index lookup.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use trireme_logic::{kinds, object::KindOps};
+use trireme_logic::{kind::KindInfo, kinds, object::KindOps};
 use trireme_proto::schema::{self, JsonForm, MessageSchema, Shape};
 use trireme_store::kv::{Event, EventKind, KeyValue};
 
@@ -22,6 +22,9 @@ const MAP_BYTES: usize = 512;
 const MAP_ENTRY_BYTES: usize = 128;
 /// Maximum inspected nesting of messages.
 const DEPTH_MAX: usize = 32;
+
+/// Name under which all events count. Nodes and loops write them, so they must not count against a tenant. No namespace can have it.
+pub(super) const EVENTS: &str = "(events)";
 
 /// Estimated memory of the stored objects by namespace, in bytes. Cluster-scoped objects have the empty namespace.
 #[derive(Debug, Default)]
@@ -54,7 +57,9 @@ impl Footprints {
     fn replace(&mut self, key: &[u8], old: Option<&KeyValue>, new: Option<&KeyValue>) {
         let Ok(key) = std::str::from_utf8(key) else { return };
         let Some(namespace) = namespace_in(key) else { return };
-        let schema = schema_of(kinds::parse_storage_key(key).map(|(ops, _)| ops));
+        let ops = kinds::parse_storage_key(key).map(|(ops, _)| ops);
+        let namespace = ops.map_or(namespace, |ops| counted_in(ops.info(), namespace));
+        let schema = schema_of(ops);
         let [old, new] = [old, new].map(|version| version.map_or(0, |kv| estimate(schema, &kv.value)));
         match (self.of(namespace) + new).saturating_sub(old) {
             0 => self.0.remove(namespace),
@@ -66,6 +71,26 @@ impl Footprints {
 /// Returns the estimated memory of one stored object, in bytes.
 pub(super) fn footprint(ops: &'static dyn KindOps, value: &[u8]) -> usize {
     estimate(schema_of(Some(ops)), value)
+}
+
+/// Returns the part of an object's footprint that its status takes, in bytes.
+pub(super) fn status_footprint(ops: &'static dyn KindOps, mut value: &[u8]) -> usize {
+    let Some(field) = schema_of(Some(ops)).and_then(|schema| schema.field("status")) else {
+        return 0;
+    };
+    let status = std::iter::from_fn(|| take_field(&mut value)).find(|(number, _)| *number == field.number);
+    status.zip(field.message()).map_or(0, |((_, content), schema)| {
+        content.len() + structure_bytes(schema, content, DEPTH_MAX - 1)
+    })
+}
+
+/// Returns the name of the footprint in which an object of a namespace counts.
+pub(super) fn counted_in<'a>(info: &KindInfo, namespace: &'a str) -> &'a str {
+    if is_event(info) { EVENTS } else { namespace }
+}
+
+pub(super) fn is_event(info: &KindInfo) -> bool {
+    matches!((info.group, info.plural), ("" | "events.k8s.io", "events"))
 }
 
 /// Returns the namespace in a storage key, which has group, plural, perhaps a namespace, and name.

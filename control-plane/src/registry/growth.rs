@@ -1,15 +1,26 @@
-//! Refuses new and larger objects of users while this server is short of memory, first in the namespaces that take the most.
+//! Refuses new and larger objects while this server is short of memory, first in the namespaces that take the most.
 //!
 //! Every server keeps all objects in memory. One that is killed for lack of it cannot start again, and then no client can
 //! delete the objects.
+//!
+//! A node's requests are refused as those of a user. Its registration and its statuses keep the cluster running, so a shortage
+//! does not stop them. Instead, all that a node writes has a maximum footprint.
 
 use std::sync::atomic::Ordering;
 
-use trireme_logic::{kind::KindInfo, object::Object};
+use trireme_logic::{
+    kind::KindInfo,
+    object::{KindOps, Object},
+};
+use trireme_proto::api::core::v1::Pod;
 
-use super::{Registry, Stored, footprint::footprint, reviewing::is_from_template};
+use super::{
+    Registry, Stored,
+    footprint::{EVENTS, counted_in, footprint, is_event, status_footprint},
+    reviewing::is_from_template,
+};
 use crate::{
-    auth::{Permit, Role, Subresource, Verb},
+    auth::{Permit, RequestInfo, Role, Subresource, Verb},
     limits,
     pki::GROUP_ADMINS,
     settings,
@@ -23,34 +34,58 @@ impl Registry {
             .store(max_bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Refuses an object that a user creates, or that a loop copies from a user's template.
+    /// Refuses an object that a user or a node creates, an event, or an object that a loop copies from a user's template.
     pub(super) fn require_memory_for_create(
         &self,
         permit: &Permit,
         object: &dyn Object,
         namespace: &str,
     ) -> Result<(), ApiError> {
-        let Some(why) = self.memory_refusal(namespace) else {
+        if let Some(node) = permit.identity().node_name() {
+            require_size_of_node_object(object)?;
+            self.require_room_for_mirror_pod(node, object)?;
+        }
+        let info = object.info();
+        let Some(why) = self.memory_refusal(counted_in(info, namespace)) else {
             return Ok(());
         };
-        let info = object.info();
         let is_copy = is_from_template(info) || (info.group, info.plural) == ("apps", "controllerrevisions");
         // The cluster's own pods run in the namespace of its settings.
-        if is_user(permit) || (permit.is_system() && is_copy && namespace != settings::NAMESPACE) {
+        let can_wait = is_event(info) || (is_copy && namespace != settings::NAMESPACE);
+        if is_restricted(permit) || (permit.is_system() && can_wait) {
             return Err(ApiError::forbidden_object(info, &object.metadata().name, why));
         }
         Ok(())
     }
 
-    /// Refuses a change by which a user enlarges the footprint of an object.
+    /// Refuses too many mirror pods. Each allows the node a status, and counts against a namespace that the node chooses.
+    fn require_room_for_mirror_pod(&self, node: &str, object: &dyn Object) -> Result<(), ApiError> {
+        let max = limits::MIRROR_PODS_PER_NODE;
+        if object.as_any().is::<Pod>()
+            && self
+                .finder
+                .get()
+                .is_some_and(|finder| finder.mirror_pod_count(node) >= max)
+        {
+            let why = format!("node \"{node}\" has the maximum of {max} mirror pods; remove some of its static pods");
+            return Err(ApiError::forbidden_object(object.info(), &object.metadata().name, why));
+        }
+        Ok(())
+    }
+
+    /// Refuses a change by which a user or a node enlarges the footprint of an object.
     pub(super) fn require_memory_for_change(
         &self,
         permit: &Permit,
         before: &Stored,
         new_value: &[u8],
     ) -> Result<(), ApiError> {
-        if let Some(why) = self.memory_refusal(&before.key().namespace)
-            && is_user(permit)
+        let refusal = self.memory_refusal(counted_in(before.kind(), &before.key().namespace));
+        if permit.identity().role() == Role::Node {
+            require_size_of_node_change(permit, before, new_value, refusal.is_some())?;
+        }
+        if let Some(why) = refusal
+            && is_restricted(permit)
             && let Some(request) = permit.request_info()
             && is_growth(
                 (request.verb(), request.subresource()),
@@ -76,6 +111,7 @@ impl Registry {
         }
         let (place, needless) = match (max_bytes, namespace) {
             (0, _) => ("in any namespace".to_owned(), "objects"),
+            (_, EVENTS) => ("of the kind Event, which takes too much of it".to_owned(), "events"),
             (_, "") => (
                 "outside namespaces, where objects take too much of it".to_owned(),
                 "cluster-scoped objects",
@@ -92,12 +128,83 @@ impl Registry {
     }
 }
 
-/// Returns true unless the caller is an administrator, a node, a server or a loop.
-fn is_user(permit: &Permit) -> bool {
+/// Refuses a new object of a node that is too large.
+pub(super) fn require_size_of_node_object(object: &dyn Object) -> Result<(), ApiError> {
+    let (bytes, max_bytes) = measure_object(object.ops(), &object.to_protobuf());
+    if bytes > max_bytes {
+        return Err(too_large(object.info(), &object.metadata().name, bytes, max_bytes));
+    }
+    Ok(())
+}
+
+/// Refuses a change by which a node enlarges an object or a status beyond its maximum.
+fn require_size_of_node_change(
+    permit: &Permit,
+    before: &Stored,
+    new_value: &[u8],
+    is_short: bool,
+) -> Result<(), ApiError> {
+    let (ops, info) = (before.ops(), before.kind());
+    let is_status = match permit.request_info().map(RequestInfo::verb) {
+        Some(Verb::Delete) => return Ok(()),
+        Some(_) => false,
+        // The functions for nodes change only the status of pods and claims.
+        None => info.namespaced,
+    };
+    let measure = |value: &[u8]| {
+        if is_status {
+            measure_status(ops, value, is_short)
+        } else {
+            measure_object(ops, value)
+        }
+    };
+    let (bytes, max_bytes) = measure(new_value);
+    if bytes > max_bytes && bytes > measure(before.value()).0 {
+        return Err(too_large(info, &before.key().name, bytes, max_bytes));
+    }
+    Ok(())
+}
+
+/// Returns the footprint of an object that a node writes, and its maximum, in bytes.
+fn measure_object(ops: &'static dyn KindOps, value: &[u8]) -> (usize, usize) {
+    let info = ops.info();
+    let max_bytes = match (info.group, info.plural) {
+        _ if is_event(info) => limits::NODE_EVENT_MAX_BYTES,
+        ("", "pods") => limits::MIRROR_POD_MAX_BYTES,
+        _ => limits::NODE_OBJECT_MAX_BYTES,
+    };
+    (footprint(ops, value), max_bytes)
+}
+
+/// Returns the footprint of a status that a node reports, and its maximum, in bytes. The maximum grows with the rest of the
+/// object, because a status has entries for each container and mount.
+fn measure_status(ops: &'static dyn KindOps, value: &[u8], is_short: bool) -> (usize, usize) {
+    let bytes = status_footprint(ops, value);
+    let rest_bytes = footprint(ops, value).saturating_sub(bytes);
+    let extra_bytes = if is_short {
+        limits::STATUS_EXTRA_BYTES_IN_SHORTAGE
+    } else {
+        limits::STATUS_EXTRA_BYTES
+    };
+    (bytes, rest_bytes * limits::STATUS_BYTES_AN_OBJECT_BYTE + extra_bytes)
+}
+
+fn too_large(info: &KindInfo, name: &str, bytes: usize, max_bytes: usize) -> ApiError {
+    ApiError::too_large(format!(
+        "{} \"{name}\" is too large: the node's write takes about {bytes} bytes of a server's memory, and the limit is {max_bytes}",
+        info.plural
+    ))
+}
+
+/// Returns true if a shortage restricts the caller: a user other than an administrator, or a node outside the functions for nodes.
+fn is_restricted(permit: &Permit) -> bool {
     let identity = permit.identity();
-    // An administrator with a token has the role of a user.
-    matches!(identity.role(), Role::User | Role::Anonymous)
-        && !identity.user_info().groups.iter().any(|group| group == GROUP_ADMINS)
+    match identity.role() {
+        // An administrator with a token has the role of a user.
+        Role::User | Role::Anonymous => !identity.user_info().groups.iter().any(|group| group == GROUP_ADMINS),
+        Role::Node => permit.request_info().is_some(),
+        Role::Admin | Role::Server | Role::System => false,
+    }
 }
 
 /// Returns true if a change enlarges an object. Changes that free memory or keep the cluster running do not count, although

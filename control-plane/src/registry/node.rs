@@ -21,7 +21,7 @@ use trireme_proto::{
 };
 use trireme_store::kv::Consistency;
 
-use super::{Registry, Stored, change::Attempts};
+use super::{Registry, Stored, change::Attempts, growth::require_size_of_node_object};
 use crate::{
     admission::{
         Decoded,
@@ -30,6 +30,7 @@ use crate::{
         owners::{own_by_registry, own_changed},
     },
     auth::{Identity, Permit, Subresource},
+    limits::STATUS_MESSAGE_CUT_BYTES,
     status::{ApiError, Reason},
 };
 
@@ -60,7 +61,15 @@ impl Registry {
         status: &PodStatus,
         terminated: bool,
     ) -> Result<ReportOutcome, ApiError> {
-        match self.store_pod_status(permit, key, uid, status, terminated).await {
+        let stored = match self.store_pod_status(permit, key, uid, status, terminated).await {
+            // The agent does not repeat a refused report.
+            Err(error) if error.reason() == Reason::RequestEntityTooLarge => {
+                let short = with_short_messages(status);
+                self.store_pod_status(permit, key, uid, &short, terminated).await
+            }
+            other => other,
+        };
+        match stored {
             // The deletion of the pod waits for this report.
             Err(error) if terminated && error.reason() == Reason::RequestEntityTooLarge => {
                 let short = PodStatus {
@@ -195,6 +204,7 @@ impl Registry {
         let replaced = self.replace_csi_node(permit, &key, &wanted, now).await;
         match replaced {
             Err(error) if error.reason() == Reason::NotFound => {
+                require_size_of_node_object(&wanted)?;
                 // The name is that of the caller.
                 let permit = Permit::system("node-registration", None);
                 let created = self.create(&permit, Decoded::internal(Box::new(wanted)), false).await;
@@ -265,6 +275,7 @@ impl Registry {
         if !errors.is_empty() {
             return Err(ApiError::invalid(&Node::INFO, name, &errors.into_errors()));
         }
+        require_size_of_node_object(&node)?;
         // The name was checked above.
         let permit = Permit::system("node-registration", None);
         self.create(&permit, Decoded::internal(Box::new(node)), false).await
@@ -397,6 +408,32 @@ fn reported(
     } else {
         AdmittedChange::internal(object)
     })
+}
+
+/// Returns a status whose messages are cut off.
+fn with_short_messages(status: &PodStatus) -> PodStatus {
+    let cut = |message: &mut String| message.truncate(message.floor_char_boundary(STATUS_MESSAGE_CUT_BYTES));
+    let mut status = status.clone();
+    cut(&mut status.message);
+    for condition in &mut status.conditions {
+        cut(&mut condition.message);
+    }
+    let containers = [
+        &mut status.init_container_statuses,
+        &mut status.container_statuses,
+        &mut status.ephemeral_container_statuses,
+    ];
+    for container in containers.into_iter().flatten() {
+        for state in [&mut container.state, &mut container.last_state].into_iter().flatten() {
+            if let Some(waiting) = &mut state.waiting {
+                cut(&mut waiting.message);
+            }
+            if let Some(terminated) = &mut state.terminated {
+                cut(&mut terminated.message);
+            }
+        }
+    }
+    status
 }
 
 /// Ends the grace period of a finished pod.

@@ -380,6 +380,10 @@ impl Finder for WorldCache {
     fn footprint_bytes(&self, namespace: &str) -> usize {
         self.footprints().of(namespace)
     }
+
+    fn mirror_pod_count(&self, node: &str) -> usize {
+        self.read(|world| world.pods_on_node(node).filter(|pod| pods::is_mirror(pod)).count())
+    }
 }
 
 /// Returns the nodes whose pods use a changed claim or volume, and those that must remove a volume.

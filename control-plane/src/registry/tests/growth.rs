@@ -1,7 +1,15 @@
 //! Tests of a server that is short of memory.
 
-use super::*;
-use crate::registry::{Finder as _, world_cache::WorldCache};
+use trireme_proto::api::core::v1::{Event, PodStatus};
+
+use super::{
+    nodes::{bound_pod, event, mk_node, status},
+    *,
+};
+use crate::{
+    limits,
+    registry::{Finder as _, ReportOutcome, footprint::EVENTS, world_cache::WorldCache},
+};
 
 #[tokio::test]
 async fn loops_create_no_pods_while_memory_is_short_but_administrators_do() {
@@ -40,4 +48,119 @@ async fn only_the_namespace_that_takes_the_memory_is_refused() {
     of_other.metadata.get_or_insert_default().namespace = "kube-public".to_owned();
     harness.create(of_other).await.expect("another namespace");
     following.abort();
+}
+
+async fn create_as_node(harness: &Harness, object: impl Object) -> Result<Stored, ApiError> {
+    let plural = Object::info(&object).plural;
+    let permit = request(Subject::Node("n1".to_owned()), Verb::Create, plural, "default", "");
+    let decoded = Decoded::internal(Box::new(object));
+    harness.registry.create(&permit, decoded, false).await
+}
+
+fn node_event(name: &str, message_bytes: usize) -> Event {
+    Event {
+        message: "x".repeat(message_bytes),
+        ..event(name, "n1", "Node", "n1")
+    }
+}
+
+fn mirror_pod(name: &str) -> Pod {
+    let mut pod = mk_pod(name);
+    let annotations = &mut pod.metadata.get_or_insert_default().annotations;
+    annotations.insert("kubernetes.io/config.mirror".to_owned(), "hash".to_owned());
+    pod.spec.get_or_insert_default().node_name = "n1".to_owned();
+    pod
+}
+
+#[tokio::test]
+async fn a_shortage_stops_events_and_mirror_pods_but_no_registration() {
+    let harness = Harness::new().await;
+    harness.registry.limit_footprints(Some(0));
+    let (permit, node) = (node_permit("n1"), mk_node("n1", "a"));
+    harness.registry.upsert_node(&permit, &node).await.expect("registered");
+    for refused in [
+        create_as_node(&harness, node_event("of-node", 1)).await,
+        create_as_node(&harness, mirror_pod("static")).await,
+        harness.create(node_event("of-loop", 1)).await,
+    ] {
+        let error = refused.expect_err("refused");
+        assert!(error.message().contains("short of memory"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn each_object_of_a_node_has_a_maximum_footprint() {
+    let harness = Harness::new().await;
+    let (registry, max_bytes) = (&harness.registry, limits::NODE_EVENT_MAX_BYTES);
+    let created = create_as_node(&harness, node_event("a", max_bytes / 2)).await;
+    created.expect("an agent's longest message");
+    let update = request(Subject::Node("n1".to_owned()), Verb::Update, "events", "default", "a");
+    let larger = Decoded::internal(Box::new(node_event("a", max_bytes)));
+    let mut pod = mirror_pod("static");
+    pod.spec.get_or_insert_default().containers[0].args = vec![String::new(); limits::MIRROR_POD_MAX_BYTES / 16];
+    let mut node = mk_node("n1", "a");
+    let labels = (0..limits::NODE_OBJECT_MAX_BYTES / 128).map(|n| (format!("k{n}"), String::new()));
+    node.metadata.get_or_insert_default().labels = labels.collect();
+    for refused in [
+        reason(create_as_node(&harness, node_event("b", max_bytes)).await),
+        reason(registry.update(&update, larger, false).await),
+        reason(create_as_node(&harness, pod).await),
+        reason(registry.upsert_node(&node_permit("n1"), &node).await),
+    ] {
+        assert_eq!(refused, Reason::RequestEntityTooLarge);
+    }
+}
+
+#[tokio::test]
+async fn a_node_cannot_fill_the_namespace_of_a_tenant() {
+    let harness = Harness::new().await;
+    let world = WorldCache::new();
+    harness.registry.find_by(world.clone());
+    let following = tokio::spawn(world.clone().follow(harness.kv.clone()));
+    create_as_node(&harness, node_event("a", 1)).await.expect("created");
+    world.wait_for(harness.revision()).await.expect("it follows");
+    assert_eq!(world.footprint_bytes("default"), 0);
+    assert!(world.footprint_bytes(EVENTS) > 0);
+
+    let (permit, node) = (node_permit("n1"), mk_node("n1", "a"));
+    harness.registry.upsert_node(&permit, &node).await.expect("registered");
+    for number in 0..limits::MIRROR_PODS_PER_NODE {
+        let pod = mirror_pod(&format!("static-{number}"));
+        create_as_node(&harness, pod).await.expect("created");
+    }
+    world.wait_for(harness.revision()).await.expect("it follows");
+    let error = create_as_node(&harness, mirror_pod("more")).await.expect_err("refused");
+    assert!(error.message().contains("mirror pods"), "{error}");
+    following.abort();
+}
+
+#[tokio::test]
+async fn a_status_that_is_too_large_loses_the_ends_of_its_messages_or_is_refused() {
+    let harness = Harness::new().await;
+    let uid = bound_pod(&harness, "web", "n1").await;
+    let (registry, permit, key) = (&harness.registry, node_permit("n1"), in_default("web"));
+    let (cut, medium) = (
+        limits::STATUS_MESSAGE_CUT_BYTES,
+        4 * limits::STATUS_EXTRA_BYTES_IN_SHORTAGE,
+    );
+    for (max_bytes, sent, kept) in [
+        (Some(0), 2 * cut, 2 * cut),
+        (Some(0), medium, cut),
+        (None, medium, medium),
+        (None, 2 * limits::STATUS_EXTRA_BYTES, cut),
+    ] {
+        registry.limit_footprints(max_bytes);
+        let reported = PodStatus {
+            message: "x".repeat(sent),
+            ..status("Running")
+        };
+        let outcome = registry.update_pod_status(&permit, &key, &uid, &reported, false).await;
+        assert_eq!(outcome.expect("an outcome"), ReportOutcome::Stored);
+        let stored = harness.get_pod("web").await.expect("there").status.expect("present");
+        assert_eq!((stored.message.len(), stored.pod_ip), (kept, reported.pod_ip), "{sent}");
+    }
+    let mut padded = status("Running");
+    padded.container_statuses.resize_with(10_000, Default::default);
+    let outcome = registry.update_pod_status(&permit, &key, &uid, &padded, false).await;
+    assert_eq!(reason(outcome), Reason::RequestEntityTooLarge);
 }

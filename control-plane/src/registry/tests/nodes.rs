@@ -14,7 +14,7 @@ use trireme_store::kv::{Op, Txn};
 use super::*;
 use crate::registry::{DeleteOptions, ReportOutcome, object_range};
 
-async fn bound_pod(harness: &Harness, name: &str, node: &str) -> String {
+pub(super) async fn bound_pod(harness: &Harness, name: &str, node: &str) -> String {
     let stored = harness.create(mk_pod(name)).await.expect("created");
     harness
         .registry
@@ -24,7 +24,7 @@ async fn bound_pod(harness: &Harness, name: &str, node: &str) -> String {
     stored.object().expect("decodes").metadata().uid.clone()
 }
 
-fn status(phase: &str) -> PodStatus {
+pub(super) fn status(phase: &str) -> PodStatus {
     PodStatus {
         phase: phase.to_owned(),
         pod_ip: "10.0.0.1".to_owned(),
@@ -227,7 +227,7 @@ async fn finalizers_outlast_the_containers() {
     assert!(changed.gone);
 }
 
-fn mk_node(name: &str, zone: &str) -> Node {
+pub(super) fn mk_node(name: &str, zone: &str) -> Node {
     let labels = [("zone".to_owned(), zone.to_owned())].into_iter().collect();
     let metadata = Some(ObjectMeta {
         name: name.to_owned(),
@@ -430,7 +430,7 @@ async fn an_invalid_label_holds_nothing_up_and_goes_when_the_node_registers_agai
     );
 }
 
-fn event(name: &str, host: &str, kind: &str, about: &str) -> Event {
+pub(super) fn event(name: &str, host: &str, kind: &str, about: &str) -> Event {
     Event {
         metadata: mk_meta(name),
         involved_object: Some(ObjectReference {
@@ -627,7 +627,7 @@ async fn a_pod_ends_though_its_last_status_is_too_large() {
     let deleted = registry.delete(&system(), ops_of("", "pods"), &key, &options).await;
     assert!(!deleted.expect("deleted").gone);
     let last = PodStatus {
-        message: "x".repeat(crate::limits::OBJECT_MAX_BYTES),
+        reason: "x".repeat(crate::limits::OBJECT_MAX_BYTES),
         ..status("Failed")
     };
     let permit = node_permit("n1");
