@@ -918,8 +918,8 @@ const _: () = assert!(
 
 /// Interval at which servers look for the next step of a replacement of the certificate authority.
 pub const AUTHORITY_CHECK_PERIOD: Duration = Duration::from_secs(1);
-/// Interval at which a server checks whether its certificate is due for renewal.
-pub const CERTIFICATE_CHECK_PERIOD: Duration = Duration::from_secs(3_600);
+/// Interval at which a server checks whether its certificate is due for renewal. It is short, because a clock can be corrected.
+pub const CERTIFICATE_CHECK_PERIOD: Duration = Duration::from_secs(60);
 
 /// Longest fault of a drill.
 pub const DRILL_MAX: Duration = Duration::from_secs(30);

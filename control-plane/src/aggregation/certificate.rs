@@ -37,7 +37,8 @@ impl FrontProxyCertificate {
         let (authority, now) = (self.authorities.issuer(), self.environment.timestamp());
         let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
         let is_good = |issued: &&Issued| {
-            issued.issuer == authority.digest() && !renewal_due(&issued.certificate_pem, now).unwrap_or(true)
+            issued.issuer == authority.digest()
+                && !renewal_due(&issued.certificate_pem, &authority, now).unwrap_or(true)
         };
         if let Some(issued) = issued.as_ref().filter(is_good) {
             return Ok(issued.source.clone());

@@ -293,12 +293,16 @@ fn unusable(reason: &dyn std::fmt::Display) -> PkiError {
 
 /// Returns true if a certificate should be renewed. `certificate_pem` can be a chain; its first certificate counts.
 ///
-/// Each certificate has a time of its own, so that servers that were installed together do not renew together.
+/// Each certificate has a time of its own, so that servers that were installed together do not renew together. One that was issued
+/// while the clock was ahead is due at once, unless `now` is older than `issuer`: then the clock is wrong now.
 ///
 /// # Errors
 /// [`PkiError::Parse`].
-pub fn renewal_due(certificate_pem: &str, now: Timestamp) -> Result<bool, PkiError> {
+pub fn renewal_due(certificate_pem: &str, issuer: &CertificateAuthority, now: Timestamp) -> Result<bool, PkiError> {
     let (begin, end) = certificate_expiry(certificate_pem)?;
+    if now < begin {
+        return Ok(now >= certificate_expiry(issuer.certificate_pem())?.0);
+    }
     let validity_seconds = end.as_second() - begin.as_second();
     let draw = i64::from(Sha256::digest(certificate_pem.trim().as_bytes())[0]);
     let spread_seconds = validity_seconds / i64::from(limits::RENEW_SPREAD_SHARE) * draw / i64::from(u8::MAX);
@@ -440,11 +444,23 @@ mod tests {
             let issued = authority.issue_with_key(&Profile::node("n"), [serial; 16], now());
             let pem = issued.expect("issued").certificate_pem;
             let time = |day: i64| Timestamp::from_second(now().as_second() + day * 86_400).expect("in range");
-            (45..90).find(|day| renewal_due(&pem, time(*day)).expect("parsed"))
+            (45..90).find(|day| renewal_due(&pem, &authority, time(*day)).expect("parsed"))
         };
         // Twenty certificates share one of nine days in one of 10^18 runs.
         let days: std::collections::BTreeSet<Option<i64>> = (1..=20).map(renewal_day).collect();
         assert!(days.len() > 1, "{days:?}");
+    }
+
+    #[test]
+    fn a_certificate_from_the_future_is_renewed_unless_the_clock_is_older_than_the_cluster() {
+        let authority = CertificateAuthority::create("c1", now()).expect("CA");
+        let day = |days: i64| Timestamp::from_second(now().as_second() + days * 86_400).expect("in range");
+        let issued = authority.issue_with_key(&Profile::node("n"), [1; 16], day(365));
+        let pem = issued.expect("issued").certificate_pem;
+        for (days, due) in [(-1, false), (1, true), (364, true), (365, false)] {
+            let got = renewal_due(&pem, &authority, day(days)).expect("parsed");
+            assert_eq!(got, due, "day {days}");
+        }
     }
 
     #[test]
@@ -456,7 +472,7 @@ mod tests {
         let day = |days: i64| Timestamp::from_second(now().as_second() + days * 86_400).expect("in range");
         for (days, due) in [(0, false), (50, false), (61, true), (200, true)] {
             assert_eq!(
-                renewal_due(&issued.certificate_pem, day(days)).expect("parsed"),
+                renewal_due(&issued.certificate_pem, &authority, day(days)).expect("parsed"),
                 due,
                 "day {days}"
             );

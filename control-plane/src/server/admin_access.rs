@@ -61,7 +61,7 @@ impl AdminAccess {
         let mut known = known.flatten().map(|der| CaDigest::of_der(&der));
         let is_own = known.any(|digest| authorities.trusts(digest));
         let is_current = access.config.ca_pem == authorities.trusted_pem;
-        if !is_own || (is_current && !renewal_due(&identity.cert_pem, now)?) {
+        if !is_own || (is_current && !renewal_due(&identity.cert_pem, &authorities.issuer, now)?) {
             return Ok(false);
         }
         let issued = authorities

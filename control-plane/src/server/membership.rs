@@ -173,7 +173,10 @@ impl Renewal {
         let now = self.environment.timestamp();
         let authority = self.authorities.present().presented.clone();
         let is_own = self.certificates.authority().as_ref() == Some(authority.certificate_der());
-        if is_own && !renewal_due(&self.certificate_pem, now)? && has_names(&self.certificate_pem, &self.api_names)? {
+        if is_own
+            && !renewal_due(&self.certificate_pem, &authority, now)?
+            && has_names(&self.certificate_pem, &self.api_names)?
+        {
             return Ok(false);
         }
         let issued = authority.issue_with_key(&self.profile, self.environment.bytes(), now)?;

@@ -141,7 +141,7 @@ async fn an_admins_certificate_is_renewed_long_before_it_ends() {
     assert_eq!(config.endpoints, servers);
     let end = |pem: &str| certificate_expiry(pem).expect("dates").1;
     assert!(end(&second) > end(&first));
-    assert!(!renewal_due(&second, environment.timestamp()).expect("dates"));
+    assert!(!renewal_due(&second, &server_dir.authority, environment.timestamp()).expect("dates"));
 
     let made = new_admin_kubeconfig(&server_dir.directory).expect("made");
     let made = made.access(None, &server_dir.directory).expect("an admin's").config;
