@@ -241,6 +241,8 @@ pub(crate) const IMAGE_UNPACKED_MAX_BYTES: u64 = 32 * 1024 * 1024 * 1024;
 pub(crate) const IMAGE_ARCHIVE_MAX_BYTES: u64 = 32 * 1024 * 1024 * 1024;
 /// Timeout for a runtime to import or export an archive.
 pub(crate) const IMAGE_ARCHIVE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Maximum time for which a pull or an import waits until the unpacked layers are on the disk.
+pub(crate) const IMAGE_SYNC_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Timeout for the runtime to list an imported image.
 pub(crate) const IMAGE_LISTED_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of layers of one image.

@@ -6,6 +6,7 @@
 
 pub mod containerd;
 pub(crate) mod cri;
+mod durable;
 pub mod fake;
 mod leftovers;
 pub mod process;

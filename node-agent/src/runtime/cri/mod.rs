@@ -11,7 +11,7 @@ mod termination;
 use super::{
     ContainerConfig, ContainerInfo, DiskUse, ExecOutcome, ImageInfo, ImageUser, Inventory, LABEL_NODE, Resources,
     Runtime, RuntimeError, RuntimeFeatures, RuntimeVersion, SandboxConfig, SandboxInfo, SandboxState, StreamEnds,
-    StreamRun, StreamTo, leftovers,
+    StreamRun, StreamTo, durable, leftovers,
 };
 use crate::cgroups::GroupDriver;
 use crate::convert::quantity_value;
@@ -319,6 +319,14 @@ impl CriRuntime {
         Ok(messages::main_process(&answer.info))
     }
 
+    /// Writes the unpacked layers to the disk, if the runtime tells where they are.
+    async fn sync_images(&self) -> Result<(), RuntimeError> {
+        match self.image_directory().await? {
+            Some(directory) => durable::sync_images(directory).await,
+            None => Ok(()),
+        }
+    }
+
     /// Runs containerd's tool `ctr`: the CRI has no calls for archives, for the files of images, and for the progress of pulls.
     async fn containerd_tool(&self, operation: &'static str, arguments: &[&OsStr]) -> Result<(), RuntimeError> {
         self.tool_output(operation, arguments).await.map(drop)
@@ -555,10 +563,11 @@ impl Runtime for CriRuntime {
             }),
             ..Default::default()
         };
+        let present = self.image(image).await.ok().flatten();
         let mut images = self.images.clone();
         let pulled = images.pull_image(request);
         let answer = call_within("pulling an image", limits::IMAGE_PULL_TIMEOUT, pulled).await;
-        answer.map(|_| ()).map_err(|error| RuntimeError::Pull {
+        let answer = answer.map_err(|error| RuntimeError::Pull {
             image: image.to_owned(),
             // The runtime's own words, as in Kubernetes.
             message: match error {
@@ -567,7 +576,14 @@ impl Runtime for CriRuntime {
                 | RuntimeError::Unreachable { message } => message,
                 other => other.to_string(),
             },
-        })
+        })?;
+        // With the policy `Always`, most pulls unpack nothing.
+        let is_new = present.is_none_or(|present| present.id != answer.image_ref);
+        // The pull must not fail now: the image is listed, and the caller has yet to record whose credentials pulled it.
+        if is_new && let Err(error) = self.sync_images().await {
+            tracing::error!(image, error = error.one_line(), "cannot sync a pulled image");
+        }
+        Ok(())
     }
 
     async fn downloads(&self) -> Vec<u64> {
@@ -586,9 +602,10 @@ impl Runtime for CriRuntime {
             operation: "importing an image",
             message: error.to_string(),
         })??;
-        // Existing images stay.
+        // Existing images stay. `ctr` also unpacks the layers, so the sync covers them.
         let arguments = [OsStr::new("images"), OsStr::new("import"), path.as_os_str()];
         self.containerd_tool("importing an image", &arguments).await?;
+        self.sync_images().await?;
         Ok(names)
     }
 

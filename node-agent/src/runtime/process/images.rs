@@ -40,6 +40,11 @@ impl ImageStore {
         Ok(store)
     }
 
+    /// Directory of the unpacked images.
+    pub(super) fn directory(&self) -> &Path {
+        &self.images
+    }
+
     /// Imports all images of an archive. Returns their names.
     pub(super) fn import(&self, path: &Path) -> Result<Vec<String>, RuntimeError> {
         let archive = Archive::open(path)?;
