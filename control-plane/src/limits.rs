@@ -25,6 +25,19 @@ pub const NAMESPACE_BYTES_A_FREE_BYTE: u64 = 2;
 /// Estimated memory up to which a Lease may grow while a server refuses growth, in bytes. Its holder and times vary in length.
 pub const LEASE_RENEWAL_MAX_BYTES: usize = 8 << 10;
 
+/// Footprint that a loop may add to an object while a server refuses growth, in bytes. It holds a binding, a deletion, a finalizer
+/// or some conditions.
+pub const LOOP_GROWTH_FREE_BYTES: usize = 8 << 10;
+
+/// Footprint that one write of a loop may take from the reserve of a namespace, in bytes. It holds a slice of 100 endpoints.
+pub const LOOP_GROWTH_MAX_BYTES: usize = 256 << 10;
+
+/// Smallest reserve of a namespace that may not grow, in bytes. Only loops use it.
+pub const RESERVE_MIN_BYTES: usize = 256 << 10;
+
+/// Footprint of a namespace for which its reserve has one more byte, in bytes.
+pub const NAMESPACE_BYTES_A_RESERVE_BYTE: usize = 16;
+
 /// Largest footprint of an event that a node writes, in bytes. Agents cut off messages at half of it.
 pub const NODE_EVENT_MAX_BYTES: usize = 32 << 10;
 
@@ -776,6 +789,13 @@ pub const RECONCILE_RETRY_MAX_MS: u64 = 10_000;
 
 /// Maximum number of concurrent reconciles.
 pub const RECONCILES_CONCURRENT: usize = 64;
+
+/// Footprint of the writes of running reconciles from which a large one is repeated later, in bytes. Those that wait for webhooks
+/// have as much again.
+pub const HELD_WRITES_BYTES: usize = 32 << 20;
+
+/// Footprint up to which the writes of a reconcile do not count for [`HELD_WRITES_BYTES`], in bytes.
+pub const SMALL_RECONCILE_BYTES: usize = 256 << 10;
 
 /// Number of reconciles after which the controllers let other tasks run.
 pub const RECONCILES_PER_TURN: usize = 128;

@@ -121,6 +121,18 @@ impl Write {
         }
     }
 
+    /// Returns the object that a create or an update stores.
+    #[must_use]
+    pub fn object(&self) -> Option<&dyn Object> {
+        match self {
+            Self::Create(object)
+            | Self::Update(object)
+            | Self::UpdateStatus(object)
+            | Self::UpdateOwnership(object) => Some(&**object),
+            _ => None,
+        }
+    }
+
     /// Returns type, kind and object key of the write.
     pub fn target(&self) -> (Action, &'static KindInfo, ObjectKey) {
         match self {
@@ -180,13 +192,7 @@ impl Outcome {
             if size_bytes >= WRITTEN_PER_RECONCILE_BYTES {
                 return false;
             }
-            if let Write::Create(object)
-            | Write::Update(object)
-            | Write::UpdateStatus(object)
-            | Write::UpdateOwnership(object) = write
-            {
-                size_bytes += object.to_protobuf().len();
-            }
+            size_bytes += write.object().map_or(0, |object| object.to_protobuf().len());
             true
         });
     }

@@ -23,6 +23,7 @@ use trireme_proto::api::meta::v1::Time;
 
 use super::{
     LoopContext, catch_panic, certificates,
+    held_writes::HeldWrites,
     metrics::QueueObserver,
     work_queue::{Completion, WorkItem, WorkQueue},
     writes::{carry_out, carry_out_all},
@@ -50,6 +51,8 @@ pub(super) async fn run(context: Arc<LoopContext>) {
         observer,
         running: JoinSet::new(),
         reviewed: 0,
+        held: HeldWrites::default(),
+        held_for_webhooks: HeldWrites::default(),
         spent: Duration::ZERO,
     }
     .run()
@@ -65,6 +68,8 @@ struct Driver {
     /// Running reconciles that wait for webhooks. They take no place of others: a webhook that does not answer would stop all
     /// controllers.
     reviewed: usize,
+    held: HeldWrites,
+    held_for_webhooks: HeldWrites,
     /// Computing time of the reconciles in the present time slice.
     spent: Duration,
 }
@@ -74,6 +79,7 @@ struct Finished {
     item: WorkItem,
     completion: Completion,
     was_reviewed: bool,
+    held_bytes: usize,
     began: Instant,
 }
 
@@ -138,10 +144,12 @@ impl Driver {
             item,
             completion,
             was_reviewed,
+            held_bytes,
             began,
         } = finished.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         self.observer.note_done(&item, completion, began.elapsed());
         self.reviewed -= usize::from(was_reviewed);
+        self.held_writes(was_reviewed).release(held_bytes);
         let revision = self.context.world.revision();
         self.queue.complete(item, completion, revision, Instant::now());
     }
@@ -240,11 +248,13 @@ impl Driver {
                 continue;
             }
             let was_reviewed = self.waits_for_webhooks(&outcome.writes);
-            if was_reviewed && self.reviewed >= REVIEWED_RECONCILES_MAX {
+            let has_place = !was_reviewed || self.reviewed < REVIEWED_RECONCILES_MAX;
+            let held = has_place.then(|| self.held_writes(was_reviewed).hold(&outcome.writes));
+            let Some(held_bytes) = held.flatten() else {
                 let later = Completion::Failed { revision: 0 };
                 self.queue.complete(item, later, 0, Instant::now());
                 continue;
-            }
+            };
             self.reviewed += usize::from(was_reviewed);
             span.set("writes", outcome.writes.len());
             let context = self.context.clone();
@@ -256,11 +266,20 @@ impl Driver {
                     item,
                     completion,
                     was_reviewed,
+                    held_bytes,
                     began,
                 }
             });
         }
         true
+    }
+
+    fn held_writes(&mut self, is_reviewed: bool) -> &mut HeldWrites {
+        if is_reviewed {
+            &mut self.held_for_webhooks
+        } else {
+            &mut self.held
+        }
     }
 
     fn waits_for_webhooks(&self, writes: &[Write]) -> bool {

@@ -11,6 +11,7 @@ mod controllers;
 mod default_roles;
 mod establishing;
 mod events;
+mod held_writes;
 mod listening;
 mod metrics;
 mod scheduler;

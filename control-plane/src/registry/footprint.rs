@@ -69,7 +69,7 @@ impl Footprints {
 }
 
 /// Returns the estimated memory of one stored object, in bytes.
-pub(super) fn footprint(ops: &'static dyn KindOps, value: &[u8]) -> usize {
+pub(crate) fn footprint(ops: &'static dyn KindOps, value: &[u8]) -> usize {
     estimate(schema_of(Some(ops)), value)
 }
 

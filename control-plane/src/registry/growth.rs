@@ -5,8 +5,14 @@
 //!
 //! A node's requests are refused as those of a user. Its registration and its statuses keep the cluster running, so a shortage
 //! does not stop them. Instead, all that a node writes has a maximum footprint.
+//!
+//! Loops are refused, too, because they copy what users write, often many times. The exceptions keep applications running, and each
+//! has a bound: a fixed set of objects, a few bytes for an object that exists, or the reserve of the namespace.
 
-use std::sync::atomic::Ordering;
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError, atomic::Ordering},
+};
 
 use trireme_logic::{
     kind::KindInfo,
@@ -17,7 +23,6 @@ use trireme_proto::api::core::v1::Pod;
 use super::{
     Registry, Stored,
     footprint::{EVENTS, counted_in, footprint, is_event, status_footprint},
-    reviewing::is_from_template,
 };
 use crate::{
     auth::{Permit, RequestInfo, Role, Subresource, Verb},
@@ -27,14 +32,59 @@ use crate::{
     status::ApiError,
 };
 
+/// Parts of the server that a shortage does not restrict. Users cannot multiply their objects.
+const UNRESTRICTED_WRITERS: [&str; 4] = [
+    // A server does not start without these writes.
+    "bootstrap",
+    // Fixed sets: the default roles and priority levels, and the service `kubernetes`.
+    "default-roles",
+    "api-endpoints",
+    // Two objects of limited size for each node.
+    "node-registration",
+];
+
+/// Kinds that list pods. Their total size is services times pods, so even a small growth needs the reserve.
+const ENDPOINT_KINDS: [(&str, &str); 2] = [("", "endpoints"), ("discovery.k8s.io", "endpointslices")];
+
+/// Other kinds that loops may create from the reserve.
+const NEEDED_KINDS: [(&str, &str); 4] = [
+    // An administrator's pod needs the default account and the root certificate of its namespace.
+    ("", "serviceaccounts"),
+    ("", "configmaps"),
+    // A pod that exists needs its volume.
+    ("storage.k8s.io", "volumeattachments"),
+    // Clients need a new certificate authority.
+    ("certificates.k8s.io", "clustertrustbundles"),
+];
+
+/// Footprint up to which loops may fill each namespace that may not grow, in bytes. It is fixed at the first use of the reserve.
+#[derive(Debug, Default)]
+pub(super) struct Reserves(Mutex<BTreeMap<String, usize>>);
+
+impl Reserves {
+    /// Returns true if a namespace with a footprint of `bytes` has room for one write that adds `added_bytes`.
+    fn has_room(&self, namespace: &str, bytes: usize, added_bytes: usize) -> bool {
+        let reserve_bytes = limits::RESERVE_MIN_BYTES + bytes / limits::NAMESPACE_BYTES_A_RESERVE_BYTE;
+        let end_bytes = *self.lock().entry(namespace.to_owned()).or_insert(bytes + reserve_bytes);
+        added_bytes <= limits::LOOP_GROWTH_MAX_BYTES && bytes + added_bytes <= end_bytes
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl Registry {
     /// Sets the footprint from which on a namespace may not grow, in bytes. `None` ends the refusals.
     pub(crate) fn limit_footprints(&self, max_bytes: Option<u64>) {
         self.footprint_max_bytes
             .store(max_bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
+        if max_bytes.is_none() {
+            self.reserves.lock().clear();
+        }
     }
 
-    /// Refuses an object that a user or a node creates, an event, or an object that a loop copies from a user's template.
+    /// Refuses a new object in a namespace that may not grow.
     pub(super) fn require_memory_for_create(
         &self,
         permit: &Permit,
@@ -46,13 +96,18 @@ impl Registry {
             self.require_room_for_mirror_pod(node, object)?;
         }
         let info = object.info();
-        let Some(why) = self.memory_refusal(counted_in(info, namespace)) else {
+        let namespace = counted_in(info, namespace);
+        let Some(why) = self.memory_refusal(namespace) else {
             return Ok(());
         };
-        let is_copy = is_from_template(info) || (info.group, info.plural) == ("apps", "controllerrevisions");
-        // The cluster's own pods run in the namespace of its settings.
-        let can_wait = is_event(info) || (is_copy && namespace != settings::NAMESPACE);
-        if is_restricted(permit) || (permit.is_system() && can_wait) {
+        let is_refused = if is_restricted_loop(permit, namespace) {
+            let kind = (info.group, info.plural);
+            let is_needed = ENDPOINT_KINDS.contains(&kind) || NEEDED_KINDS.contains(&kind);
+            !(is_needed && self.has_reserve(namespace, footprint(object.ops(), &object.to_protobuf())))
+        } else {
+            is_restricted(permit)
+        };
+        if is_refused {
             return Err(ApiError::forbidden_object(info, &object.metadata().name, why));
         }
         Ok(())
@@ -73,30 +128,46 @@ impl Registry {
         Ok(())
     }
 
-    /// Refuses a change by which a user or a node enlarges the footprint of an object.
+    /// Refuses a change that enlarges an object in a namespace that may not grow.
     pub(super) fn require_memory_for_change(
         &self,
         permit: &Permit,
         before: &Stored,
         new_value: &[u8],
     ) -> Result<(), ApiError> {
-        let refusal = self.memory_refusal(counted_in(before.kind(), &before.key().namespace));
+        let (info, key) = (before.kind(), before.key());
+        let namespace = counted_in(info, &key.namespace);
+        let refusal = self.memory_refusal(namespace);
         if permit.identity().role() == Role::Node {
             require_size_of_node_change(permit, before, new_value, refusal.is_some())?;
         }
-        if let Some(why) = refusal
-            && is_restricted(permit)
-            && let Some(request) = permit.request_info()
-            && is_growth(
-                (request.verb(), request.subresource()),
-                before.kind(),
-                footprint(before.ops(), before.value()),
-                footprint(before.ops(), new_value),
-            )
-        {
-            return Err(ApiError::forbidden_object(before.kind(), &before.key().name, why));
+        let Some(why) = refusal else {
+            return Ok(());
+        };
+        let old_bytes = footprint(before.ops(), before.value());
+        let new_bytes = footprint(before.ops(), new_value);
+        let is_refused = if is_restricted_loop(permit, namespace) {
+            let added_bytes = new_bytes.saturating_sub(old_bytes);
+            added_bytes > free_growth_bytes(info) && !self.has_reserve(namespace, added_bytes)
+        } else {
+            is_restricted(permit)
+                && permit.request_info().is_some_and(|request| {
+                    is_growth((request.verb(), request.subresource()), info, old_bytes, new_bytes)
+                })
+        };
+        if is_refused {
+            return Err(ApiError::forbidden_object(info, &key.name, why));
         }
         Ok(())
+    }
+
+    fn has_reserve(&self, namespace: &str, added_bytes: usize) -> bool {
+        self.reserves
+            .has_room(namespace, self.namespace_bytes(namespace), added_bytes)
+    }
+
+    fn namespace_bytes(&self, namespace: &str) -> usize {
+        self.finder.get().map_or(0, |finder| finder.footprint_bytes(namespace))
     }
 
     /// Returns the reason why a namespace may not grow; `None` if it may.
@@ -105,8 +176,8 @@ impl Registry {
         if max_bytes == u64::MAX {
             return None;
         }
-        let bytes = self.finder.get().map_or(0, |finder| finder.footprint_bytes(namespace));
-        if (bytes as u64) < max_bytes {
+        if (self.namespace_bytes(namespace) as u64) < max_bytes {
+            self.reserves.lock().remove(namespace);
             return None;
         }
         let (place, needless) = match (max_bytes, namespace) {
@@ -207,6 +278,21 @@ fn is_restricted(permit: &Permit) -> bool {
     }
 }
 
+/// Returns true if the caller is a part of the server that a shortage restricts in this namespace.
+fn is_restricted_loop(permit: &Permit, namespace: &str) -> bool {
+    // The namespace of the settings holds the cluster's own pods, too.
+    permit.is_system() && namespace != settings::NAMESPACE && !UNRESTRICTED_WRITERS.contains(&permit.identity().name())
+}
+
+/// Returns the footprint that a loop may add to an object without the reserve, in bytes.
+fn free_growth_bytes(info: &KindInfo) -> usize {
+    if ENDPOINT_KINDS.contains(&(info.group, info.plural)) {
+        0
+    } else {
+        limits::LOOP_GROWTH_FREE_BYTES
+    }
+}
+
 /// Returns true if a change enlarges an object. Changes that free memory or keep the cluster running do not count, although
 /// they can add some bytes.
 fn is_growth(request: (Verb, Subresource), info: &KindInfo, old_bytes: usize, new_bytes: usize) -> bool {
@@ -224,6 +310,28 @@ fn is_growth(request: (Verb, Subresource), info: &KindInfo, old_bytes: usize, ne
 mod tests {
     use super::*;
     use crate::admission::ops_of;
+
+    #[test]
+    fn a_reserve_does_not_grow_with_its_use() {
+        let (reserves, bytes) = (Reserves::default(), 100 << 20);
+        let end_bytes = bytes + bytes / limits::NAMESPACE_BYTES_A_RESERVE_BYTE + limits::RESERVE_MIN_BYTES;
+        assert!(reserves.has_room("a", bytes, limits::LOOP_GROWTH_MAX_BYTES));
+        assert!(!reserves.has_room("a", bytes, limits::LOOP_GROWTH_MAX_BYTES + 1));
+        assert!(reserves.has_room("a", end_bytes - 1, 1));
+        assert!(!reserves.has_room("a", end_bytes, 1));
+        assert!(reserves.has_room("b", end_bytes, 1), "each namespace has its own");
+    }
+
+    #[test]
+    fn only_endpoints_need_the_reserve_for_a_small_growth() {
+        for (group, plural) in ENDPOINT_KINDS {
+            assert_eq!(free_growth_bytes(ops_of(group, plural).info()), 0);
+        }
+        for (group, plural) in NEEDED_KINDS {
+            let bytes = free_growth_bytes(ops_of(group, plural).info());
+            assert_eq!(bytes, limits::LOOP_GROWTH_FREE_BYTES);
+        }
+    }
 
     #[test]
     fn only_changes_that_enlarge_an_object_without_need_are_growth() {

@@ -80,6 +80,7 @@ pub use delete::{DeleteOptions, Deleted, Propagation};
 pub(crate) use event::new_event;
 pub use evict::Eviction;
 pub use find::{Finder, Found};
+pub(crate) use footprint::footprint;
 pub(crate) use history::ObjectWrite;
 pub use list::{ListEnd, ObjectList};
 pub use node::ReportOutcome;
@@ -129,6 +130,7 @@ pub struct Registry {
     offered_ranges: pod_ranges::OfferedRanges,
     /// Footprint from which on a namespace may not grow, in bytes. `u64::MAX` while memory is not short.
     footprint_max_bytes: AtomicU64,
+    reserves: growth::Reserves,
     _stop_policies: DropGuard,
 }
 
@@ -154,6 +156,7 @@ impl Registry {
             shared_events: Arc::default(),
             unread_watches: unread_watches::UnreadWatches::default(),
             footprint_max_bytes: AtomicU64::new(u64::MAX),
+            reserves: growth::Reserves::default(),
             _stop_policies: stop.drop_guard(),
         })
     }

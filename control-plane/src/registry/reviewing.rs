@@ -256,7 +256,7 @@ fn without_labels<'a>(
     }
 }
 
-pub(super) fn is_from_template(info: &KindInfo) -> bool {
+fn is_from_template(info: &KindInfo) -> bool {
     FROM_TEMPLATES.contains(&(info.group, info.plural))
 }
 

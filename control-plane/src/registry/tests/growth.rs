@@ -1,6 +1,6 @@
 //! Tests of a server that is short of memory.
 
-use trireme_proto::api::core::v1::{Event, PodStatus};
+use trireme_proto::api::core::v1::{Endpoints, Event, PodStatus, Secret};
 
 use super::{
     nodes::{bound_pod, event, mk_node, status},
@@ -16,7 +16,10 @@ async fn loops_create_no_pods_while_memory_is_short_but_administrators_do() {
     let harness = Harness::new().await;
     harness.registry.limit_footprints(Some(0));
     assert_eq!(reason(harness.create(mk_pod("of-loop")).await), Reason::Forbidden);
-    harness.create(mk_config_map("of-loop")).await.expect("not a copy");
+    harness
+        .create(mk_config_map("of-loop"))
+        .await
+        .expect("from the reserve");
 
     let permit = admin(Verb::Create, "pods", "default", "");
     let pod = Decoded::internal(Box::new(mk_pod("of-admin")));
@@ -24,6 +27,40 @@ async fn loops_create_no_pods_while_memory_is_short_but_administrators_do() {
 
     harness.registry.limit_footprints(None);
     harness.create(mk_pod("of-loop")).await.expect("created");
+}
+
+#[tokio::test]
+async fn a_shortage_leaves_loops_only_small_writes_that_are_needed() {
+    let harness = Harness::new().await;
+    harness.registry.limit_footprints(Some(0));
+    harness.registry.bootstrap().await.expect("a server starts");
+
+    let mut secret = Secret {
+        metadata: mk_meta("small"),
+        ..Secret::default()
+    };
+    assert_eq!(reason(harness.create(secret.clone()).await), Reason::Forbidden);
+    secret.metadata.get_or_insert_default().namespace = "kube-system".to_owned();
+    harness.create(secret).await.expect("the cluster's own");
+
+    let endpoints = |name: &str, label_count: usize| {
+        let mut metadata = mk_meta(name);
+        metadata.get_or_insert_default().labels = (0..label_count).map(|n| (format!("k{n}"), String::new())).collect();
+        Endpoints {
+            metadata,
+            ..Endpoints::default()
+        }
+    };
+    let (permit, many) = (system(), limits::LOOP_GROWTH_MAX_BYTES / 64);
+    harness.create(endpoints("web", 0)).await.expect("small");
+    assert_eq!(
+        reason(harness.create(endpoints("large", many)).await),
+        Reason::Forbidden
+    );
+    let [larger, too_large] = [10, many].map(|count| Decoded::internal(Box::new(endpoints("web", count))));
+    harness.registry.update(&permit, larger, false).await.expect("small");
+    let refused = harness.registry.update(&permit, too_large, false).await;
+    assert_eq!(reason(refused), Reason::Forbidden);
 }
 
 #[tokio::test]

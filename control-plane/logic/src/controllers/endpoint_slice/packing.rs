@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     controller::Write,
-    controllers::names,
+    controllers::{names, ownership::most_copies},
     facts::{endpoint_slices::HEADLESS, owners},
     kind::metadata_of,
     limits::MANAGED_ENDPOINTS_PER_SLICE,
@@ -29,7 +29,8 @@ struct Draft<'a> {
     endpoints: Vec<Endpoint>,
 }
 
-/// Returns the writes that turn the existing slices into the wanted ones.
+/// Returns the writes that turn the existing slices into the wanted ones. Each slice copies the Service's labels, so
+/// further groups can be left to the next reconcile.
 pub(super) fn pack(service: &Service, wanted: Wanted, existing: Vec<&EndpointSlice>, seed: u64) -> Vec<Write> {
     let mut by_group: BTreeMap<Group, Vec<&EndpointSlice>> = BTreeMap::new();
     for slice in existing {
@@ -37,7 +38,11 @@ pub(super) fn pack(service: &Service, wanted: Wanted, existing: Vec<&EndpointSli
     }
     let mut writes = Vec::new();
     let mut index = 0;
+    let most = most_copies(metadata_of(service));
     for (group, endpoints) in wanted {
+        if writes.len() >= most {
+            return writes;
+        }
         let slices = by_group.remove(&group).unwrap_or_default();
         pack_group(service, &group, endpoints, &slices, &mut writes, &mut |slice| {
             index += 1;

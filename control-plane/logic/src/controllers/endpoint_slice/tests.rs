@@ -10,9 +10,11 @@ use trireme_proto::api::{
 
 use super::{EndpointSliceController, MANAGED_BY, MANAGER, SERVICE_NAME, endpoints::with_same_targets};
 use crate::{
+    controller::{Context, Controller},
     facts::conditions,
     kind::metadata_of,
-    limits::SERVICE_PORT_COPIES,
+    limits::{COPIES_PER_RECONCILE_BYTES, SERVICE_PORT_COPIES},
+    object::ObjectKey,
     testing::{at, harness::Harness, labels, mk_node, mk_pod, mk_service},
 };
 
@@ -239,10 +241,9 @@ fn one_pod_changes_one_slice() {
     assert_eq!(harness.store.revision(), count, "I8: nothing more to write");
 }
 
-#[test]
-fn named_ports_are_looked_up_in_each_pod() {
+/// Returns a cluster with a service that has a named port, and three pods that give it two numbers.
+fn with_named_ports(mut service: Service) -> Harness {
     let mut harness = cluster();
-    let mut service = mk_service("default", "web");
     service.spec.as_mut().unwrap().ports[0].target_port = Some(IntOrString::from("http"));
     harness.create(service);
     for (name, index, port) in [("a", 1, 8080), ("b", 2, 9090), ("c", 3, 8080)] {
@@ -256,6 +257,24 @@ fn named_ports_are_looked_up_in_each_pod() {
         pod.spec.as_mut().unwrap().containers[0].ports.push(port);
         harness.put(Box::new(pod));
     }
+    harness
+}
+
+#[test]
+fn large_labels_are_copied_to_one_slice_at_a_time() {
+    let mut service = mk_service("default", "web");
+    service.metadata.as_mut().unwrap().labels = labels(&[("large", &"x".repeat(COPIES_PER_RECONCILE_BYTES))]);
+    let mut harness = with_named_ports(service);
+    let context = Context { now: at(0), seed: 1 };
+    let outcome = EndpointSliceController.reconcile(&harness.store, &ObjectKey::new("default", "web"), &context);
+    assert_eq!(outcome.writes.len(), 1);
+    harness.settle();
+    assert_eq!(slices(&harness).len(), 2);
+}
+
+#[test]
+fn named_ports_are_looked_up_in_each_pod() {
+    let mut harness = with_named_ports(mk_service("default", "web"));
     harness.settle();
     let mut found: Vec<(Option<i32>, usize)> = slices(&harness)
         .iter()
