@@ -13,17 +13,18 @@ use super::marks::label_mark;
 use crate::{
     facts::{
         jobs,
-        pods::{DELETION_COST, FAILURES_BEFORE},
+        pods::{DELETION_COST, FAILURES_BEFORE, MIRROR},
         times,
     },
     kinds::custom::CustomObject,
     object::Object,
 };
 
-/// Annotations of pods that the loops read.
-const KEPT_ANNOTATIONS: [&str; 5] = [
+/// Annotations of pods that the loops or the registry read.
+const KEPT_ANNOTATIONS: [&str; 6] = [
     DELETION_COST,
     FAILURES_BEFORE,
+    MIRROR,
     jobs::COMPLETION_INDEX,
     jobs::INDEX_FAILURES,
     jobs::INDEX_IGNORED_FAILURES,
