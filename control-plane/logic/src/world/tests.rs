@@ -295,6 +295,7 @@ fn a_pod_that_is_resized_needs_the_larger_amount() {
                 reason: reason.into(),
                 ..PodCondition::default()
             }],
+            observed_generation: pod.metadata.as_ref().unwrap().generation,
             ..PodStatus::default()
         });
         let case = format!("{asks} {has} {reason}");
