@@ -3,6 +3,7 @@
 //! The packet filter has rules for this only while callers are blocked.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -157,6 +158,32 @@ pub(super) async fn run(table: String, pods: SharedLocalPods, events: EventRecor
     }
 }
 
+/// Removes the connections that a pod has opened when it gives up its address. They would stay for up to five days, and count
+/// against the next pod with that address.
+pub(super) async fn end_flows_of_former_pods(pods: SharedLocalPods) {
+    let mut failures = FailureReporter::new("removals of the connections of former pods", None);
+    let mut pods = pods.subscribe();
+    let mut held = addresses_of(&pods.borrow_and_update());
+    while pods.changed().await.is_ok() {
+        let mut released = std::mem::replace(&mut held, addresses_of(&pods.borrow_and_update()));
+        released.retain(|address| !held.contains(address));
+        if released.is_empty() {
+            continue;
+        }
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || end_flows_from(&released)).await {
+            failures.tell(&error);
+        }
+    }
+}
+
+fn addresses_of(pods: &LocalPods) -> BTreeSet<IpAddr> {
+    pods.values().flat_map(|pod| &pod.addresses).copied().collect()
+}
+
+fn end_flows_from(sources: &BTreeSet<IpAddr>) -> Result<usize, KernelError> {
+    kernel::end_flows(None, |flow| sources.contains(&flow.source.ip()))
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
@@ -167,6 +194,28 @@ mod tests {
     use crate::network::lab::{Call, Lab, Reply};
     use crate::network::plan::Protocol;
     use crate::network::plan::cases::{self, A, B, C, address, twin};
+
+    #[test]
+    fn a_former_pod_leaves_no_connections() {
+        let Some(lab) = Lab::new() else { return };
+        lab.node.run(|| {
+            let mut plan = cases::plan(&cases::state([]));
+            Kernel::open().unwrap().write(plan.tables_mut()).unwrap();
+        });
+        let (to, protocol) = (SocketAddr::new(address(B), 7_000), Protocol::Tcp);
+        lab.echo(to);
+        let mut connections = [A, C].map(|from| lab.connect(Call { from, to, protocol }));
+        for connection in &mut connections {
+            assert!(connection.is_answered(Duration::from_secs(10)));
+        }
+        let sources = lab.node.run(|| {
+            assert_eq!(end_flows_from(&BTreeSet::from([address(A)])).unwrap(), 1);
+            let mut sources = BTreeSet::new();
+            kernel::list_flows(|flow| sources.extend([flow.source.ip()])).unwrap();
+            sources
+        });
+        assert!(sources.contains(&address(C)), "{sources:?}");
+    }
 
     #[test]
     fn a_blocked_caller_keeps_its_connections_and_opens_no_more() {

@@ -78,6 +78,7 @@ pub(crate) fn start(
         tasks.spawn(filter.guard_sources(config.tunnel_port().is_some()).run());
         let table = connection_guard::table_name(&config.instance());
         tasks.spawn(connection_guard::run(table, pods.clone(), events.clone()));
+        tasks.spawn(connection_guard::end_flows_of_former_pods(pods.clone()));
         tasks.spawn(dns::run(network.clone(), dns_addresses(config)));
         let node = config.node_name.clone();
         tasks.spawn(announcer::run(node, network.clone(), announced_addresses(config)));
