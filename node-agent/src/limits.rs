@@ -156,6 +156,9 @@ pub(crate) const EVICTION_WAIT: Duration = Duration::from_secs(30);
 /// Time for which an eviction for disk space waits for the removal of images and of the files of ended pods. A million files can
 /// take minutes.
 pub(crate) const RECLAIM_WAIT: Duration = Duration::from_secs(300);
+/// Time until the runtime reports the new size of a container's files. containerd measures them every 10 s
+/// (`stats_collect_period`).
+pub(crate) const LAYER_SIZE_DELAY: Duration = Duration::from_secs(12);
 /// Number of consecutive failures after which an eviction no longer waits for the removal of a pod's files.
 pub(crate) const RECLAIM_FAILURES_MAX: u32 = 5;
 /// Period for removing unused images.

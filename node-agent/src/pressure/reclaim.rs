@@ -1,13 +1,16 @@
-//! Delays an eviction while the node frees disk space. That space may be enough. Pure.
+//! Delays an eviction while the node frees disk space, which may be enough, or cannot yet tell which pod uses it. Pure.
 
 use crate::limits;
 use crate::time::Tick;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Wait for the removal of unused images and of the files of ended pods.
 #[derive(Debug, Default)]
 pub(crate) struct ReclaimWait {
     until: Tick,
+    /// Time from which the runtime's sizes of containers are newer than the shortage.
+    sized_at: Tick,
     /// Number of running collections of images.
     collections: usize,
     /// Uids of the pods whose removal has outlasted a wait. They delay no further eviction.
@@ -18,12 +21,18 @@ impl ReclaimWait {
     /// Starts the wait of a new shortage.
     pub(crate) fn begin(&mut self, now: Tick) {
         self.until = now.plus(limits::RECLAIM_WAIT);
+        self.sized_at = now.plus(limits::LAYER_SIZE_DELAY);
+    }
+
+    /// Returns the time until the runtime's sizes of containers are newer than the shortage.
+    pub(crate) fn until_sized(&self, now: Tick) -> Duration {
+        self.sized_at.since(now)
     }
 
     /// Starts the wait after an eviction. `freeing` has the uids of the ended pods that had files before it.
     pub(crate) fn note_eviction(&mut self, freeing: BTreeSet<String>, now: Tick) {
         self.overdue = freeing;
-        self.begin(now);
+        self.until = now.plus(limits::RECLAIM_WAIT);
     }
 
     pub(crate) fn begin_collection(&mut self) {
@@ -36,7 +45,8 @@ impl ReclaimWait {
 
     /// Returns true while no pod may be evicted for disk space. `freeing` has the uids of the ended pods that have files.
     pub(crate) fn is_waiting(&self, freeing: &BTreeSet<String>, now: Tick) -> bool {
-        now < self.until && (self.collections > 0 || !freeing.is_subset(&self.overdue))
+        let is_freeing = self.collections > 0 || !freeing.is_subset(&self.overdue);
+        now < self.sized_at || (now < self.until && is_freeing)
     }
 }
 
@@ -50,13 +60,23 @@ mod tests {
 
     #[test]
     fn the_first_eviction_waits_for_images_and_for_finished_pods() {
-        let (mut wait, now) = (ReclaimWait::default(), Tick::default());
-        wait.begin(now);
+        let (mut wait, start) = (ReclaimWait::default(), Tick::default());
+        wait.begin(start);
+        let now = start.plus(limits::LAYER_SIZE_DELAY);
         wait.begin_collection();
         assert!(wait.is_waiting(&uids(&[]), now));
         wait.end_collection();
         assert!(wait.is_waiting(&uids(&["finished"]), now));
         assert!(!wait.is_waiting(&uids(&[]), now));
+    }
+
+    #[test]
+    fn the_first_eviction_waits_for_new_sizes_of_containers() {
+        let (mut wait, start) = (ReclaimWait::default(), Tick::default());
+        wait.begin(start);
+        let sized_at = start.plus(wait.until_sized(start));
+        assert!(wait.is_waiting(&uids(&[]), sized_at.minus(Duration::from_secs(1))));
+        assert!(!wait.is_waiting(&uids(&[]), sized_at));
     }
 
     #[test]

@@ -255,7 +255,8 @@ impl Driver {
 
     pub(super) fn on_collected(&mut self) {
         self.relief.reclaim.end_collection();
-        self.measure_at = Instant::now();
+        let wait = self.relief.reclaim.until_sized(Now::read().tick);
+        self.measure_at = Instant::now() + wait;
     }
 
     fn collect_images(&mut self, wanted_bytes: u64) {
