@@ -557,6 +557,9 @@ pub const ORDINARY_HEAD_BYTES: usize = 16 << 10;
 /// Size that is counted for an HTTP/2 head whose further frames have not arrived, in bytes.
 pub const UNFINISHED_HEAD_BYTES: usize = 256 << 10;
 
+/// Step in which the buffers count that the HPACK table of an HTTP/2 connection keeps, in bytes. Less than one step is free.
+pub const HEADER_TABLE_STEP_BYTES: usize = 64 << 10;
+
 /// Largest encoded trailers of an HTTP/2 request, in bytes. Kubernetes and gRPC send none. Servers and administrators are exempt.
 pub const TRAILERS_MAX_BYTES: usize = 64;
 

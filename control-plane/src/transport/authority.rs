@@ -19,8 +19,8 @@ pub(super) const FRAME_HEADER_BYTES: usize = 9;
 const FRAME_BYTES_MAX: usize = 16 << 10;
 const READ_BYTES: usize = 4 << 10;
 pub(super) const HEADERS: u8 = 1;
-const PADDED: u8 = 0x8;
-const PRIORITY: u8 = 0x20;
+pub(super) const PADDED: u8 = 0x8;
+pub(super) const PRIORITY: u8 = 0x20;
 /// Index of `:authority` in HPACK's static table.
 const AUTHORITY: usize = 1;
 
@@ -144,7 +144,7 @@ fn find_authority(block: &mut [u8]) -> Option<(bool, &mut [u8])> {
 }
 
 /// Decodes an integer with a prefix of `bits` bits.
-fn integer(block: &[u8], at: &mut usize, bits: u32) -> Option<usize> {
+pub(super) fn integer(block: &[u8], at: &mut usize, bits: u32) -> Option<usize> {
     let most = (1_usize << bits) - 1;
     let mut value = usize::from(*block.get(*at)?) & most;
     *at += 1;
@@ -163,7 +163,7 @@ fn integer(block: &[u8], at: &mut usize, bits: u32) -> Option<usize> {
 }
 
 /// Skips a string. Returns whether it is Huffman-coded, its start and its end.
-fn string(block: &[u8], at: &mut usize) -> Option<(bool, usize, usize)> {
+pub(super) fn string(block: &[u8], at: &mut usize) -> Option<(bool, usize, usize)> {
     let is_huffman = *block.get(*at)? & 0x80 != 0;
     let length = integer(block, at, 7)?;
     let start = *at;

@@ -77,20 +77,34 @@ pub(super) struct BodySender {
     port: Arc<PortBudgets>,
     address: IpAddr,
     identified: Arc<OnceLock<Arc<Budget>>>,
+    /// Limit of the first identified caller of the connection.
+    first_identified: Arc<OnceLock<Arc<Budget>>>,
 }
 
 impl BodySender {
+    /// Returns the caller of a connection. The first identified request identifies it.
     pub(super) fn new(port: Arc<PortBudgets>, address: IpAddr) -> Self {
+        let identified: Arc<OnceLock<Arc<Budget>>> = Arc::default();
         Self {
             port,
             address,
+            first_identified: Arc::clone(&identified),
+            identified,
+        }
+    }
+
+    /// Returns the caller of a new request on this connection.
+    pub(super) fn of_request(&self) -> Self {
+        Self {
             identified: Arc::default(),
+            ..self.clone()
         }
     }
 
     /// Counts the body against the limit of this caller. It has no effect after the body was read from.
     pub(super) fn identify(&self, identity: &Identity) {
         if let Some(budget) = self.port.of(identity) {
+            let _ = self.first_identified.set(Arc::clone(&budget));
             let _ = self.identified.set(budget);
         }
     }
@@ -457,6 +471,16 @@ mod tests {
         assert!(quick.now_or_never().expect("done").is_ok());
         drop(waiting);
         assert!(slow().now_or_never().is_none());
+    }
+
+    #[test]
+    fn a_request_identifies_its_connection_but_no_other_request() {
+        let port = PortBudgets::new(0);
+        let connection = BodySender::new(Arc::clone(&port), IpAddr::from([192, 0, 2, 1]));
+        let admin = Peer::for_tests(Some(Subject::Admin));
+        connection.of_request().identify(admin.identity().expect("known"));
+        assert!(Arc::ptr_eq(&connection.budget(), &port.trusted));
+        assert!(!Arc::ptr_eq(&connection.of_request().budget(), &port.trusted));
     }
 
     #[test]

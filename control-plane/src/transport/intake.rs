@@ -1,7 +1,7 @@
 //! Limits the header blocks that an HTTP/2 connection decodes before a request can count them (invariant I9).
 //!
 //! The HTTP/2 library decodes all input that it can read before it passes on the first request. It also keeps unfinished heads, and
-//! trailers that no handler reads.
+//! trailers that no handler reads, and the buffers of indexed pseudo-headers.
 
 use std::{
     future::poll_fn,
@@ -18,8 +18,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{
     allowance::Allowance,
-    authority::{FRAME_HEADER_BYTES, HEADERS, PREFACE},
+    authority::{FRAME_HEADER_BYTES, HEADERS, PADDED, PREFACE, PRIORITY},
     body::BodySender,
+    header_table::HeaderTable,
     heads::QueuedRequests,
 };
 use crate::{auth::Slot, limits};
@@ -27,6 +28,33 @@ use crate::{auth::Slot, limits};
 const PUSH_PROMISE: u8 = 5;
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 0x4;
+/// Size of the stream dependency and the weight in a HEADERS frame, in bytes.
+const PRIORITY_BYTES: usize = 5;
+
+fn malformed() -> io::Error {
+    io::Error::other("a header block is malformed; check the client's HTTP/2 library")
+}
+
+fn stream_id(bytes: [u8; 4]) -> u32 {
+    // The first bit is reserved.
+    u32::from_be_bytes(bytes) & (u32::MAX >> 1)
+}
+
+/// Removes the padding and the priority from the payload of a HEADERS frame. Returns `None` if the library would not decode it.
+fn strip(payload: &mut Vec<u8>, flags: u8, stream: u32) -> Option<()> {
+    if flags & PADDED != 0 {
+        let end = payload.len().checked_sub(usize::from(*payload.first()?))?;
+        *payload = payload.get(1..end)?.to_vec();
+    }
+    if flags & PRIORITY != 0 {
+        let [dependency @ .., _] = *payload.first_chunk::<PRIORITY_BYTES>()?;
+        if stream_id(dependency) == stream {
+            return None;
+        }
+        payload.drain(..PRIORITY_BYTES);
+    }
+    Some(())
+}
 
 /// Follows the frames of a connection's input. Pure.
 #[derive(Debug, Default)]
@@ -41,8 +69,11 @@ struct FrameScanner {
     newest_stream: u32,
     /// True from the first frame of a header block with several frames to the end of its last.
     is_in_block: bool,
-    /// True if the current frame is the last of a header block.
-    ends_block: bool,
+    /// The received part of the current header block.
+    block: Vec<u8>,
+    /// True until the current frame ends, if it belongs to a header block.
+    has_headers: bool,
+    table: HeaderTable,
 }
 
 impl FrameScanner {
@@ -59,12 +90,15 @@ impl FrameScanner {
         }
         self.preface_bytes += preface.len();
         loop {
-            let skipped = self.missing.min(bytes.len());
-            self.missing -= skipped;
-            if self.missing == 0 && std::mem::take(&mut self.ends_block) {
-                self.is_in_block = false;
+            let (payload, rest) = bytes.split_at(self.missing.min(bytes.len()));
+            self.missing -= payload.len();
+            if self.has_headers {
+                self.block.extend_from_slice(payload);
+                if self.missing == 0 {
+                    self.end_headers_frame().ok_or_else(malformed)?;
+                }
             }
-            let Some((byte, rest)) = bytes[skipped..].split_first() else {
+            let Some((byte, rest)) = rest.split_first() else {
                 return Ok(());
             };
             bytes = rest;
@@ -79,14 +113,17 @@ impl FrameScanner {
     fn begin_frame(&mut self) -> io::Result<()> {
         let [high, middle, low, kind, flags, stream @ ..] = self.header;
         self.missing = usize::from(high) << 16 | usize::from(middle) << 8 | usize::from(low);
-        if matches!(kind, HEADERS | PUSH_PROMISE | CONTINUATION) {
-            self.ends_block = flags & END_HEADERS != 0;
-            self.is_in_block |= !self.ends_block;
+        if kind == PUSH_PROMISE || self.is_in_block != (kind == CONTINUATION) {
+            return Err(malformed());
+        }
+        self.has_headers = matches!(kind, HEADERS | CONTINUATION);
+        if !self.has_headers {
+            self.table.skip_frame(FRAME_HEADER_BYTES + self.missing);
         }
         if kind == HEADERS {
-            // The first bit is reserved.
-            let stream = u32::from_be_bytes(stream) & (u32::MAX >> 1);
-            if stream <= self.newest_stream && (self.missing > limits::TRAILERS_MAX_BYTES || !self.ends_block) {
+            self.is_in_block = flags & END_HEADERS == 0;
+            let stream = stream_id(stream);
+            if stream <= self.newest_stream && (self.missing > limits::TRAILERS_MAX_BYTES || self.is_in_block) {
                 return Err(io::Error::other(format!(
                     "the trailers of a request have more than {} bytes; send them as headers",
                     limits::TRAILERS_MAX_BYTES
@@ -95,6 +132,19 @@ impl FrameScanner {
             self.newest_stream = self.newest_stream.max(stream);
         }
         Ok(())
+    }
+
+    fn end_headers_frame(&mut self) -> Option<()> {
+        let [_, _, _, kind, flags, stream @ ..] = self.header;
+        self.has_headers = false;
+        if kind == HEADERS {
+            strip(&mut self.block, flags, stream_id(stream))?;
+        }
+        if flags & END_HEADERS != 0 {
+            self.is_in_block = false;
+            self.table.follow(&std::mem::take(&mut self.block))?;
+        }
+        Some(())
     }
 }
 
@@ -119,9 +169,11 @@ pub(super) struct Intake {
     read: PollBytes,
     queue: Arc<QueuedRequests>,
     allowance: Allowance,
-    /// The address of a connection without a certificate.
-    stranger: Option<BodySender>,
+    /// The caller of a connection without a certificate.
+    sender: Option<BodySender>,
     unfinished_head: Option<Slot>,
+    /// One for each [`limits::HEADER_TABLE_STEP_BYTES`] that the HPACK table keeps.
+    table_steps: Vec<Slot>,
 }
 
 impl Intake {
@@ -129,15 +181,16 @@ impl Intake {
         read: PollBytes,
         queue: Arc<QueuedRequests>,
         allowance: Allowance,
-        stranger: Option<BodySender>,
+        sender: Option<BodySender>,
     ) -> Self {
         Self {
             frames: FrameScanner::default(),
             read,
             queue,
             allowance,
-            stranger,
+            sender,
             unfinished_head: None,
+            table_steps: Vec::new(),
         }
     }
 
@@ -158,13 +211,20 @@ impl Intake {
         if !self.frames.is_in_block {
             self.unfinished_head = None;
         } else if self.unfinished_head.is_none() {
-            let slot = self
-                .allowance
-                .take(limits::UNFINISHED_HEAD_BYTES, self.stranger.as_ref());
-            let refused = || io::Error::other("the caller has too many unfinished requests; send fewer at a time");
-            self.unfinished_head = Some(slot.ok_or_else(refused)?);
+            self.unfinished_head = Some(self.count(limits::UNFINISHED_HEAD_BYTES)?);
+        }
+        let steps = self.frames.table.kept_bytes() / limits::HEADER_TABLE_STEP_BYTES;
+        self.table_steps.truncate(steps);
+        while self.table_steps.len() < steps {
+            let step = self.count(limits::HEADER_TABLE_STEP_BYTES)?;
+            self.table_steps.push(step);
         }
         Ok(())
+    }
+
+    fn count(&self, bytes: usize) -> io::Result<Slot> {
+        let slot = self.allowance.take(bytes, self.sender.as_ref());
+        slot.ok_or_else(|| io::Error::other("the caller's headers hold too much memory; use fewer connections"))
     }
 }
 
@@ -215,6 +275,7 @@ pub(super) mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
+    use crate::auth::Budget;
 
     /// Returns a frame of stream 1.
     pub(in crate::transport) fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
@@ -232,8 +293,11 @@ pub(super) mod tests {
 
     #[test]
     fn blocks_and_trailers_are_found_in_pieces_of_any_size() {
-        let (first, last) = (frame(HEADERS, 0, &[0; 99]), frame(CONTINUATION, END_HEADERS, &[0; 99]));
-        let trailers = |bytes: usize| frame(HEADERS, END_HEADERS, &vec![0; bytes]);
+        let (first, last) = (
+            frame(HEADERS, 0, &[0x82; 99]),
+            frame(CONTINUATION, END_HEADERS, &[0x82; 99]),
+        );
+        let trailers = |bytes: usize| frame(HEADERS, END_HEADERS, &vec![0x82; bytes]);
         for size in [1, 7, 1_000] {
             let mut frames = FrameScanner::default();
             let mut is_in_block = |bytes: &[u8]| {
@@ -247,6 +311,40 @@ pub(super) mod tests {
             assert_eq!(is_in_block(&last[50..]), Some(false));
             assert_eq!(is_in_block(&trailers(limits::TRAILERS_MAX_BYTES)), Some(false));
             assert_eq!(is_in_block(&trailers(limits::TRAILERS_MAX_BYTES + 1)), None);
+        }
+    }
+
+    #[test]
+    fn the_buffers_of_indexed_paths_count_until_the_connection_ends() {
+        let budget = Budget::new(limits::HEADER_TABLE_STEP_BYTES);
+        let allowance = Allowance::new(Some(Arc::clone(&budget)), CancellationToken::new());
+        let mut intake = Intake::new(PollBytes::default(), Arc::default(), allowance, None);
+        intake.receive(PREFACE).expect("a preface");
+        // The path has a priority and one byte of padding.
+        let path = frame(
+            HEADERS,
+            END_HEADERS | PADDED | PRIORITY,
+            b"\x01\x00\x00\x00\x00\x10\x44\x01/\x00",
+        );
+        let round = [frame(0, 0, &vec![0; 16_000]), path].concat();
+        for _ in 0..4 {
+            intake.receive(&round).expect("it fits");
+        }
+        assert!(intake.receive(&round).is_err());
+        assert!(budget.slot().is_none());
+        drop(intake);
+        assert!(budget.slot().is_some());
+    }
+
+    #[test]
+    fn blocks_that_the_library_may_skip_are_refused() {
+        for frames in [
+            frame(HEADERS, END_HEADERS | PRIORITY, &[0, 0, 0, 1, 16, 0x82]),
+            frame(PUSH_PROMISE, END_HEADERS, &[0, 0, 0, 2, 0x82]),
+            [frame(HEADERS, 0, &[0x82]), frame(HEADERS, END_HEADERS, &[0x82])].concat(),
+        ] {
+            let input = [PREFACE, frames.as_slice()].concat();
+            assert!(FrameScanner::default().scan(&input).is_err());
         }
     }
 

@@ -453,7 +453,10 @@ async fn serve_requests(
         (
             &shared.http_without_certificate,
             Arc::clone(&shared.queued_without_certificate),
-            Some((Arc::clone(port), counted.clone())),
+            Some((
+                BodySender::new(Arc::clone(port), origin_of(address.ip())),
+                counted.clone(),
+            )),
         )
     };
     let is_trusted = own.as_ref().is_some_and(|own| Arc::ptr_eq(own, &port.trusted));
@@ -462,10 +465,8 @@ async fn serve_requests(
     let backlog = allowance.clone().map(Backlog::new);
     let read = PollBytes::default();
     let intake = allowance.clone().map(|allowance| {
-        let stranger = own
-            .is_none()
-            .then(|| BodySender::new(Arc::clone(port), origin_of(address.ip())));
-        Intake::new(read.clone(), Arc::clone(&queue), allowance, stranger)
+        let sender = unidentified.as_ref().map(|(sender, _)| sender.clone());
+        Intake::new(read.clone(), Arc::clone(&queue), allowance, sender)
     });
     let stream = LimitedStream { inner: stream, intake };
     let reading = backlog.clone();
@@ -482,9 +483,8 @@ async fn serve_requests(
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let open = requests.begin();
         let (mut head, body) = request.into_parts();
-        if let Some((port, counted)) = &unidentified {
-            let origin = origin_of(address.ip());
-            head.extensions.insert(BodySender::new(Arc::clone(port), origin));
+        if let Some((sender, counted)) = &unidentified {
+            head.extensions.insert(sender.of_request());
             head.extensions.insert(counted.clone());
         }
         let counted_head = allowance

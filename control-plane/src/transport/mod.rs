@@ -18,6 +18,7 @@ mod etcd;
 mod frames;
 pub(crate) mod grpc;
 mod handover;
+mod header_table;
 mod headers;
 mod heads;
 mod held_body;
