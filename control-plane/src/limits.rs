@@ -29,10 +29,13 @@ pub const LEASE_RENEWAL_MAX_BYTES: usize = 8 << 10;
 /// or some conditions.
 pub const LOOP_GROWTH_FREE_BYTES: usize = 8 << 10;
 
+/// Footprint that a user's scale may add to an object without the reserve, in bytes. It holds a larger number, but no new manager.
+pub const SCALE_GROWTH_FREE_BYTES: usize = 64;
+
 /// Footprint that one write of a loop may take from the reserve of a namespace, in bytes. It holds a slice of 100 endpoints.
 pub const LOOP_GROWTH_MAX_BYTES: usize = 256 << 10;
 
-/// Smallest reserve of a namespace that may not grow, in bytes. Only loops use it.
+/// Smallest reserve of a namespace that may not grow, in bytes. Only loops and scales use it.
 pub const RESERVE_MIN_BYTES: usize = 256 << 10;
 
 /// Footprint of a namespace for which its reserve has one more byte, in bytes.

@@ -22,7 +22,7 @@ use trireme_proto::api::core::v1::Pod;
 
 use super::{
     Registry, Stored,
-    footprint::{EVENTS, counted_in, footprint, is_event, status_footprint},
+    footprint::{EVENTS, counted_in, footprint, is_event, labels_footprint, status_footprint},
 };
 use crate::{
     auth::{Permit, RequestInfo, Role, Subresource, Verb},
@@ -57,7 +57,7 @@ const NEEDED_KINDS: [(&str, &str); 4] = [
     ("certificates.k8s.io", "clustertrustbundles"),
 ];
 
-/// Footprint up to which loops may fill each namespace that may not grow, in bytes. It is fixed at the first use of the reserve.
+/// Footprint up to which loops and scales may fill each namespace that may not grow, in bytes. It is fixed at the first use of the reserve.
 #[derive(Debug, Default)]
 pub(super) struct Reserves(Mutex<BTreeMap<String, usize>>);
 
@@ -146,14 +146,23 @@ impl Registry {
         };
         let old_bytes = footprint(before.ops(), before.value());
         let new_bytes = footprint(before.ops(), new_value);
+        let added_bytes = new_bytes.saturating_sub(old_bytes);
         let is_refused = if is_restricted_loop(permit, namespace) {
-            let added_bytes = new_bytes.saturating_sub(old_bytes);
-            added_bytes > free_growth_bytes(info) && !self.has_reserve(namespace, added_bytes)
+            // A user can make a loop copy new labels or annotations any number of times.
+            let is_copy = labels_footprint(before.ops(), new_value) > labels_footprint(before.ops(), before.value());
+            let free_bytes = if is_copy { 0 } else { free_growth_bytes(info) };
+            added_bytes > free_bytes && !self.has_reserve(namespace, added_bytes)
         } else {
             is_restricted(permit)
-                && permit.request_info().is_some_and(|request| {
-                    is_growth((request.verb(), request.subresource()), info, old_bytes, new_bytes)
-                })
+                && permit
+                    .request_info()
+                    .is_some_and(|request| match request.subresource() {
+                        // Each new field manager adds an entry.
+                        Subresource::Scale => {
+                            added_bytes > limits::SCALE_GROWTH_FREE_BYTES && !self.has_reserve(namespace, added_bytes)
+                        }
+                        subresource => is_growth((request.verb(), subresource), info, old_bytes, new_bytes),
+                    })
         };
         if is_refused {
             return Err(ApiError::forbidden_object(info, &key.name, why));
@@ -298,7 +307,7 @@ fn free_growth_bytes(info: &KindInfo) -> usize {
 fn is_growth(request: (Verb, Subresource), info: &KindInfo, old_bytes: usize, new_bytes: usize) -> bool {
     let is_needed = match (request, (info.group, info.plural)) {
         ((Verb::Delete | Verb::DeleteCollection, _), _)
-        | ((_, Subresource::Eviction | Subresource::Scale | Subresource::Binding), _)
+        | ((_, Subresource::Eviction | Subresource::Binding), _)
         | ((_, Subresource::Status), ("", "nodes")) => true,
         (_, ("coordination.k8s.io", "leases")) => new_bytes <= limits::LEASE_RENEWAL_MAX_BYTES,
         _ => false,
@@ -337,7 +346,6 @@ mod tests {
     fn only_changes_that_enlarge_an_object_without_need_are_growth() {
         let (pods, nodes) = (ops_of("", "pods").info(), ops_of("", "nodes").info());
         let leases = ops_of("coordination.k8s.io", "leases").info();
-        let deployments = ops_of("apps", "deployments").info();
         let (update, status) = ((Verb::Update, Subresource::None), (Verb::Patch, Subresource::Status));
         for (request, info, new_bytes, expected) in [
             (update, pods, 101, true),
@@ -349,7 +357,6 @@ mod tests {
             ((Verb::Delete, Subresource::None), pods, 101, false),
             ((Verb::DeleteCollection, Subresource::None), pods, 101, false),
             ((Verb::Create, Subresource::Eviction), pods, 101, false),
-            ((Verb::Patch, Subresource::Scale), deployments, 101, false),
             (update, leases, limits::LEASE_RENEWAL_MAX_BYTES, false),
             (update, leases, limits::LEASE_RENEWAL_MAX_BYTES + 1, true),
         ] {

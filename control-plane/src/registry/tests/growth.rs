@@ -64,6 +64,33 @@ async fn a_shortage_leaves_loops_only_small_writes_that_are_needed() {
 }
 
 #[tokio::test]
+async fn annotations_that_a_loop_adds_need_the_reserve() {
+    let harness = Harness::new().await;
+    let world = WorldCache::new();
+    harness.registry.find_by(world.clone());
+    let following = tokio::spawn(world.clone().follow(harness.kv.clone()));
+    let mut copy = mk_config_map("copy");
+    harness.create(copy.clone()).await.expect("created");
+    harness.registry.limit_footprints(Some(0));
+
+    // Each step is smaller than the free growth. All of them are larger than the reserve.
+    let mut refusal = None;
+    for step in 0..4 * limits::RESERVE_MIN_BYTES / limits::LOOP_GROWTH_FREE_BYTES {
+        world.wait_for(harness.revision()).await.expect("it follows");
+        let annotations = &mut copy.metadata.get_or_insert_default().annotations;
+        annotations.extend((0..limits::LOOP_GROWTH_FREE_BYTES / 256).map(|n| (format!("k{step}-{n}"), String::new())));
+        let larger = Decoded::internal(Box::new(copy.clone()));
+        refusal = harness.registry.update(&system(), larger, false).await.err();
+        if refusal.is_some() {
+            break;
+        }
+    }
+    let error = refusal.expect("refused");
+    assert!(error.message().contains("short of memory"), "{error}");
+    following.abort();
+}
+
+#[tokio::test]
 async fn only_the_namespace_that_takes_the_memory_is_refused() {
     const MAX_BYTES: usize = 100_000;
     let harness = Harness::new().await;
