@@ -281,7 +281,12 @@ fn pods_of_different_nodes_reach_each_other() {
             assert!(is_told, "{gone}: {refused}");
         }
 
+        near.command("ip link set trireme-vxlan address 8e:8f:a1:00:00:01");
         lost_routes_come_back(near);
+        wait("the tunnel has its own hardware address again", || {
+            !near.command("ip link").contains("8e:8f:a1:00:00:01")
+                && near.command("ip route show 10.1.3.0/24").contains("dev trireme-vxlan")
+        });
 
         let forwarding = "bridge fdb show dev trireme-vxlan";
         assert!(near.command(forwarding).contains("dst 192.168.2.1"));

@@ -293,9 +293,10 @@ impl Routes {
 
     /// Makes the tunnel's interface, or brings it up to date; gives its index.
     fn keep_tunnel(&self, kernel: &mut Kernel, known: Option<&Interface>, local: IpAddr, mtu: u32) -> io::Result<u32> {
-        let port = self.settings.port;
+        let (port, hardware_address) = (self.settings.port, tunnel_hardware_address(local));
         if let Some(known) = known {
-            if known.tunnel == Some((local, port)) {
+            // Other nodes compute the hardware address, so another one makes this node unreachable.
+            if known.tunnel == Some((local, port)) && known.hardware_address == hardware_address {
                 if known.mtu != mtu {
                     kernel.set_mtu(known.index, mtu)?;
                 }
@@ -309,7 +310,7 @@ impl Routes {
             id: TUNNEL_ID,
             port,
             local,
-            hardware_address: tunnel_hardware_address(local),
+            hardware_address,
             mtu,
         };
         kernel.add_tunnel(TUNNEL_NAME, &tunnel)?;
