@@ -4,18 +4,22 @@
 //! containerd exits, its containers continue under their shims, and the agent starts it again.
 
 use super::cri::CriRuntime;
+use super::cri::snapshots::Snapshots;
 use super::leftovers::{self, Leftovers};
+use super::sync_marker::SyncMarker;
 use super::{Inventory, Runtime, RuntimeError};
 use crate::cgroups::{Hierarchies, agent_group};
 use crate::image::{PAUSE_IMAGE, write_pause_image};
 use crate::limits;
 use crate::network::pods::PluginDirectories;
 use crate::paths::{make_private_directory, replace_file};
+use crate::time::boot_id;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
@@ -28,6 +32,7 @@ const CAP_SYS_RESOURCE: u32 = 24;
 /// Directory with the run directories of all agents of the machine.
 const RUN_DIRECTORIES: &str = "/run/trireme";
 const PID_FILE: &str = "containerd.pid";
+const SYNC_MARKER_FILE: &str = "synced-layers.json";
 /// Directory of the pods' network namespaces in containerd's state.
 const NETWORK_NAMESPACES: &str = "io.containerd.grpc.v1.cri/netns";
 /// OCI runtimes, in order of preference.
@@ -151,6 +156,7 @@ pub enum ContainerdError {
 #[derive(Debug)]
 pub struct Containerd {
     config: ContainerdConfig,
+    marker: Arc<SyncMarker>,
 }
 
 impl ContainerdConfig {
@@ -179,8 +185,17 @@ impl ContainerdConfig {
 }
 
 impl Containerd {
-    /// Checks that everything is installed, writes the configuration, starts containerd if it is not running, and imports the
-    /// pause image.
+    fn new(config: ContainerdConfig) -> Self {
+        let layers = Arc::new(Snapshots {
+            socket: config.socket(),
+            root: config.root(),
+        });
+        let marker = SyncMarker::open(config.directory.join(SYNC_MARKER_FILE), boot_id(), layers);
+        Self { config, marker }
+    }
+
+    /// Checks that everything is installed, writes the configuration, starts containerd if it is not running, repairs images
+    /// after a loss of power, and imports the pause image.
     pub async fn start(config: ContainerdConfig) -> Result<Self, ContainerdError> {
         if !nix::unistd::geteuid().is_root() {
             return Err(ContainerdError::NotRoot);
@@ -188,7 +203,7 @@ impl Containerd {
         let configuration = configuration(&config)?;
         let path = configuration_file(&config);
         let is_same = std::fs::read_to_string(&path).is_ok_and(|present| present == configuration);
-        let containerd = Self { config };
+        let containerd = Self::new(config);
         containerd.record_running()?;
         if is_same && containerd.answers().await {
             tracing::info!(socket = %containerd.config.socket().display(), "adopted the running containerd");
@@ -200,6 +215,13 @@ impl Containerd {
                     .map_err(|source| ContainerdError::Write { path, source })?;
             }
             containerd.spawn().await?;
+        }
+        // Pods of the other images can run without the repair.
+        if let Err(error) = Box::pin(containerd.runtime().repair_images()).await {
+            tracing::error!(
+                error = error.one_line(),
+                "cannot repair the images that were not synced"
+            );
         }
         containerd.import_pause_image().await?;
         Ok(containerd)
@@ -224,7 +246,7 @@ impl Containerd {
     /// Returns a client for this node's pods.
     #[must_use]
     pub fn runtime(&self) -> CriRuntime {
-        CriRuntime::new(&self.config.socket(), &self.config.node)
+        CriRuntime::new(&self.config.socket(), &self.config.node).with_marker(Arc::clone(&self.marker))
     }
 
     /// Starts containerd again whenever it does not respond, and rotates its log. Runs until it is dropped.
@@ -670,7 +692,7 @@ mod tests {
             run_directory: directory.path().to_owned(),
             ..config()
         };
-        let containerd = Containerd { config };
+        let containerd = Containerd::new(config);
         containerd.record_running().unwrap();
         assert_eq!(containerd.recorded_pid(), None);
         // The shell has the arguments of containerd, and runs until its input ends.

@@ -11,11 +11,15 @@ use std::path::{Path, PathBuf};
 
 /// Syncs the file system that has the directory of images. Waits at most [`limits::IMAGE_SYNC_WAIT_MAX`].
 pub(super) async fn sync_images(directory: PathBuf) -> Result<(), RuntimeError> {
-    let synced = tokio::task::spawn_blocking(move || sync_file_system(&directory));
-    await_sync(async { synced.await.map_err(io::Error::other)? }).await
+    await_sync(sync_on_thread(directory)).await
 }
 
-fn sync_file_system(directory: &Path) -> io::Result<()> {
+pub(super) async fn sync_on_thread(directory: PathBuf) -> io::Result<()> {
+    let synced = tokio::task::spawn_blocking(move || sync_file_system(&directory));
+    synced.await.map_err(io::Error::other)?
+}
+
+pub(super) fn sync_file_system(directory: &Path) -> io::Result<()> {
     match File::open(directory) {
         Ok(opened) => rustix::fs::syncfs(opened).map_err(io::Error::from),
         // The directory of a runtime that the agent has not started can be out of its reach.
@@ -27,7 +31,7 @@ fn sync_file_system(directory: &Path) -> io::Result<()> {
 }
 
 /// A slow sync is no error: it continues on its thread, and it also waits for the writes of all other programs.
-async fn await_sync(synced: impl Future<Output = io::Result<()>>) -> Result<(), RuntimeError> {
+pub(super) async fn await_sync(synced: impl Future<Output = io::Result<()>>) -> Result<(), RuntimeError> {
     let Ok(outcome) = tokio::time::timeout(limits::IMAGE_SYNC_WAIT_MAX, synced).await else {
         tracing::warn!("the disk is slow; using an image before its sync has ended");
         return Ok(());

@@ -11,6 +11,7 @@ pub mod fake;
 mod leftovers;
 pub mod process;
 mod stream;
+mod sync_marker;
 
 pub use crate::cgroups::GroupDriver;
 pub(crate) use stream::carry;

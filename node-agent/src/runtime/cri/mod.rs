@@ -5,9 +5,11 @@
 
 mod commands;
 mod messages;
+pub(super) mod snapshots;
 mod streaming;
 mod termination;
 
+use super::sync_marker::SyncMarker;
 use super::{
     ContainerConfig, ContainerInfo, DiskUse, ExecOutcome, ImageInfo, ImageUser, Inventory, LABEL_NODE, Resources,
     Runtime, RuntimeError, RuntimeFeatures, RuntimeVersion, SandboxConfig, SandboxInfo, SandboxState, StreamEnds,
@@ -25,7 +27,7 @@ use hyper_util::rt::TokioIo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
@@ -58,6 +60,8 @@ pub struct CriRuntime {
     /// Details by container and sandbox id. Only unchangeable ones are cached.
     known: Mutex<Known>,
     commands: Commands,
+    /// `None` for a runtime that the agent has not started: its layers can belong to other programs.
+    marker: Option<Arc<SyncMarker>>,
 }
 
 #[derive(Default)]
@@ -106,7 +110,14 @@ impl CriRuntime {
             images: ImageServiceClient::new(channel).max_decoding_message_size(limits::RUNTIME_ANSWER_MAX_BYTES),
             known: Mutex::new(Known::default()),
             commands: Commands::default(),
+            marker: None,
         }
+    }
+
+    /// Makes pulls and imports record which layers are synced.
+    pub(super) fn with_marker(mut self, marker: Arc<SyncMarker>) -> Self {
+        self.marker = Some(marker);
+        self
     }
 
     fn known(&self) -> std::sync::MutexGuard<'_, Known> {
@@ -319,6 +330,20 @@ impl CriRuntime {
         Ok(messages::main_process(&answer.info))
     }
 
+    /// Runs a pull or an import, and writes its layers to the disk. `unpack` returns false if it has unpacked nothing.
+    /// The inner result is that of the sync.
+    async fn unpack_and_sync(
+        &self,
+        unpack: impl Future<Output = Result<bool, RuntimeError>>,
+    ) -> Result<Result<(), RuntimeError>, RuntimeError> {
+        if let Some(marker) = &self.marker {
+            let (unpacked, synced) = marker.cover(unpack).await;
+            return unpacked.map(|_| synced);
+        }
+        let is_new = unpack.await?;
+        Ok(if is_new { self.sync_images().await } else { Ok(()) })
+    }
+
     /// Writes the unpacked layers to the disk, if the runtime tells where they are.
     async fn sync_images(&self) -> Result<(), RuntimeError> {
         match self.image_directory().await? {
@@ -329,25 +354,34 @@ impl CriRuntime {
 
     /// Runs containerd's tool `ctr`: the CRI has no calls for archives, for the files of images, and for the progress of pulls.
     async fn containerd_tool(&self, operation: &'static str, arguments: &[&OsStr]) -> Result<(), RuntimeError> {
-        self.tool_output(operation, arguments).await.map(drop)
+        run_tool(&self.socket, operation, arguments).await.map(drop)
     }
 
-    async fn tool_output(&self, operation: &'static str, arguments: &[&OsStr]) -> Result<Vec<u8>, RuntimeError> {
-        let failed = |message: String| RuntimeError::Failed { operation, message };
-        let output = tokio::process::Command::new("ctr")
-            .arg("--address")
-            .arg(&self.socket)
-            .args(["--namespace", CONTAINERD_NAMESPACE])
-            .args(arguments)
-            .stdin(std::process::Stdio::null())
-            .kill_on_drop(true)
-            .output();
-        match tokio::time::timeout(limits::IMAGE_ARCHIVE_TIMEOUT, output).await {
-            Ok(Ok(output)) if output.status.success() => Ok(output.stdout),
-            Ok(Ok(output)) => Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
-            Ok(Err(error)) => Err(failed(format!("cannot run containerd's tool ctr: {error}"))),
-            Err(_) => Err(failed("ctr did not finish in time".to_owned())),
+    async fn remove_snapshot(&self, key: &OsStr) -> Result<(), RuntimeError> {
+        let arguments = [OsStr::new("snapshots"), OsStr::new("rm"), key];
+        match self.containerd_tool("removing a snapshot", &arguments).await {
+            Err(RuntimeError::Failed { message, .. }) if message.contains("not found") => Ok(()),
+            other => other,
         }
+    }
+}
+
+/// Runs `ctr` and returns its output.
+async fn run_tool(socket: &Path, operation: &'static str, arguments: &[&OsStr]) -> Result<Vec<u8>, RuntimeError> {
+    let failed = |message: String| RuntimeError::Failed { operation, message };
+    let output = tokio::process::Command::new("ctr")
+        .arg("--address")
+        .arg(socket)
+        .args(["--namespace", CONTAINERD_NAMESPACE])
+        .args(arguments)
+        .stdin(std::process::Stdio::null())
+        .kill_on_drop(true)
+        .output();
+    match tokio::time::timeout(limits::IMAGE_ARCHIVE_TIMEOUT, output).await {
+        Ok(Ok(output)) if output.status.success() => Ok(output.stdout),
+        Ok(Ok(output)) => Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
+        Ok(Err(error)) => Err(failed(format!("cannot run containerd's tool ctr: {error}"))),
+        Err(_) => Err(failed("ctr did not finish in time".to_owned())),
     }
 }
 
@@ -563,11 +597,16 @@ impl Runtime for CriRuntime {
             }),
             ..Default::default()
         };
-        let present = self.image(image).await.ok().flatten();
-        let mut images = self.images.clone();
-        let pulled = images.pull_image(request);
-        let answer = call_within("pulling an image", limits::IMAGE_PULL_TIMEOUT, pulled).await;
-        let answer = answer.map_err(|error| RuntimeError::Pull {
+        let pull = async {
+            let present = self.image(image).await.ok().flatten();
+            let mut images = self.images.clone();
+            let pulled = images.pull_image(request);
+            let answer = call_within("pulling an image", limits::IMAGE_PULL_TIMEOUT, pulled).await?;
+            // With the policy `Always`, most pulls unpack nothing.
+            Ok::<_, RuntimeError>(present.is_none_or(|present| present.id != answer.image_ref))
+        };
+        let pulled = self.unpack_and_sync(Box::pin(pull)).await;
+        let synced = pulled.map_err(|error| RuntimeError::Pull {
             image: image.to_owned(),
             // The runtime's own words, as in Kubernetes.
             message: match error {
@@ -577,10 +616,8 @@ impl Runtime for CriRuntime {
                 other => other.to_string(),
             },
         })?;
-        // With the policy `Always`, most pulls unpack nothing.
-        let is_new = present.is_none_or(|present| present.id != answer.image_ref);
         // The pull must not fail now: the image is listed, and the caller has yet to record whose credentials pulled it.
-        if is_new && let Err(error) = self.sync_images().await {
+        if let Err(error) = synced {
             tracing::error!(image, error = error.one_line(), "cannot sync a pulled image");
         }
         Ok(())
@@ -588,7 +625,7 @@ impl Runtime for CriRuntime {
 
     async fn downloads(&self) -> Vec<u64> {
         let arguments = ["content", "active"].map(OsStr::new);
-        let listed = self.tool_output("listing downloads", &arguments).await;
+        let listed = run_tool(&self.socket, "listing downloads", &arguments).await;
         downloaded_bytes(&String::from_utf8_lossy(&listed.unwrap_or_default()))
     }
 
@@ -604,8 +641,11 @@ impl Runtime for CriRuntime {
         })??;
         // Existing images stay. `ctr` also unpacks the layers, so the sync covers them.
         let arguments = [OsStr::new("images"), OsStr::new("import"), path.as_os_str()];
-        self.containerd_tool("importing an image", &arguments).await?;
-        self.sync_images().await?;
+        let import = async {
+            let imported = self.containerd_tool("importing an image", &arguments).await;
+            imported.map(|()| true)
+        };
+        self.unpack_and_sync(Box::pin(import)).await??;
         Ok(names)
     }
 
@@ -635,11 +675,7 @@ impl Runtime for CriRuntime {
     }
 
     async fn release_image(&self, place: &Path) -> Result<(), RuntimeError> {
-        let arguments = [OsStr::new("snapshots"), OsStr::new("rm"), place.as_os_str()];
-        match self.containerd_tool("releasing an image", &arguments).await {
-            Err(RuntimeError::Failed { message, .. }) if message.contains("not found") => Ok(()),
-            other => other,
-        }
+        self.remove_snapshot(place.as_os_str()).await
     }
 
     async fn create_container(

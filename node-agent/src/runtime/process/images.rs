@@ -2,14 +2,15 @@
 //!
 //! `images/<id>/` contains `root/` and `settings.json`. `names/<hash of name>` contains the id, and
 //! `names/<hash of name>.name` the name. An image is unpacked in
-//! a temporary directory and then renamed, so it is complete if it has `settings.json`. A removal deletes that file first.
+//! a temporary directory, synced and then renamed, so it is complete if it has `settings.json`. A removal deletes that file first.
 
-use super::super::{ImageInfo, ImageUser, RuntimeError};
+use super::super::{ImageInfo, ImageUser, RuntimeError, durable};
 use crate::image::{Archive, ArchiveImage, ImageError, ImageSettings, normalise};
 use crate::paths::{self, replace_file};
 use crate::usage::disk::used;
 use sha2::{Digest as _, Sha256};
 use std::path::{Path, PathBuf};
+use trireme_proto::files::rename_synced;
 
 const SETTINGS_FILE: &str = "settings.json";
 const NAME_EXTENSION: &str = "name";
@@ -38,11 +39,6 @@ impl ImageStore {
             paths::make_private_directory(directory).map_err(io("creating the image store"))?;
         }
         Ok(store)
-    }
-
-    /// Directory of the unpacked images.
-    pub(super) fn directory(&self) -> &Path {
-        &self.images
     }
 
     /// Imports all images of an archive. Returns their names.
@@ -77,7 +73,8 @@ impl ImageStore {
         archive.unpack(image, &root)?;
         let settings = serde_json::to_vec(&image.settings).map_err(|error| io("unpacking an image")(error.into()))?;
         replace_file(&temporary.join(SETTINGS_FILE), &settings, 0o600).map_err(io("unpacking an image"))?;
-        std::fs::rename(&temporary, &place).map_err(io("unpacking an image"))
+        durable::sync_file_system(&temporary).map_err(io("writing an image to the disk"))?;
+        rename_synced(&temporary, &place).map_err(io("unpacking an image"))
     }
 
     pub(super) fn find(&self, name: &str) -> Result<Option<StoredImage>, RuntimeError> {

@@ -24,7 +24,7 @@ pub use shim::shim_main;
 
 use super::{
     ContainerConfig, ContainerInfo, ContainerState, ExecOutcome, ImageInfo, Inventory, Runtime, RuntimeError,
-    RuntimeVersion, SandboxConfig, SandboxInfo, SandboxState, StreamEnds, StreamRun, StreamTo, durable,
+    RuntimeVersion, SandboxConfig, SandboxInfo, SandboxState, StreamEnds, StreamRun, StreamTo,
 };
 use crate::image::RegistryCredentials;
 use crate::limits;
@@ -412,9 +412,7 @@ impl Runtime for ProcessRuntime {
 
     async fn import_image(&self, archive: &Path) -> Result<Vec<String>, RuntimeError> {
         let (store, archive) = (self.images.clone(), archive.to_owned());
-        let names = blocking("importing an image", move || store.import(&archive)).await?;
-        durable::sync_images(self.images.directory().to_owned()).await?;
-        Ok(names)
+        blocking("importing an image", move || store.import(&archive)).await
     }
 
     async fn mount_image(&self, image: &str, place: &Path) -> Result<(), RuntimeError> {
