@@ -18,10 +18,10 @@ pub(crate) struct ReclaimWait {
 }
 
 impl ReclaimWait {
-    /// Starts the wait of a new shortage.
-    pub(crate) fn begin(&mut self, now: Tick) {
+    /// Starts the wait of a new shortage. The runtime's sizes of containers can be `size_delay` old.
+    pub(crate) fn begin(&mut self, now: Tick, size_delay: Duration) {
         self.until = now.plus(limits::RECLAIM_WAIT);
-        self.sized_at = now.plus(limits::LAYER_SIZE_DELAY);
+        self.sized_at = now.plus(size_delay);
     }
 
     /// Returns the time until the runtime's sizes of containers are newer than the shortage.
@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn the_first_eviction_waits_for_images_and_for_finished_pods() {
         let (mut wait, start) = (ReclaimWait::default(), Tick::default());
-        wait.begin(start);
+        wait.begin(start, limits::LAYER_SIZE_DELAY);
         let now = start.plus(limits::LAYER_SIZE_DELAY);
         wait.begin_collection();
         assert!(wait.is_waiting(&uids(&[]), now));
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn the_first_eviction_waits_for_new_sizes_of_containers() {
         let (mut wait, start) = (ReclaimWait::default(), Tick::default());
-        wait.begin(start);
+        wait.begin(start, limits::LAYER_SIZE_DELAY);
         let sized_at = start.plus(wait.until_sized(start));
         assert!(wait.is_waiting(&uids(&[]), sized_at.minus(Duration::from_secs(1))));
         assert!(!wait.is_waiting(&uids(&[]), sized_at));
@@ -83,7 +83,7 @@ mod tests {
     fn a_slow_removal_is_awaited_and_one_that_hangs_only_once() {
         let (mut wait, start) = (ReclaimWait::default(), Tick::default());
         let (hangs, end) = (uids(&["hangs"]), start.plus(limits::RECLAIM_WAIT));
-        wait.begin(start);
+        wait.begin(start, limits::LAYER_SIZE_DELAY);
         assert!(wait.is_waiting(&hangs, start.plus(limits::EVICTION_WAIT)));
         assert!(!wait.is_waiting(&hangs, end));
         wait.note_eviction(hangs.clone(), end);

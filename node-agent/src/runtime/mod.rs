@@ -551,6 +551,10 @@ pub trait Runtime: Send + Sync + 'static {
     async fn writable_layers(&self) -> Result<BTreeMap<String, DiskUse>, RuntimeError> {
         Ok(BTreeMap::new())
     }
+    /// Returns the time until [`Self::writable_layers`] shows a change.
+    fn layer_size_delay(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Returns the bytes received of each layer that is being pulled, for all images. Empty if the runtime does not tell.
     async fn downloads(&self) -> Vec<u64> {
         Vec::new()

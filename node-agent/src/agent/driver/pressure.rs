@@ -175,7 +175,8 @@ impl Driver {
             self.set_reclaiming(true);
             if !self.relief.has_collected {
                 self.relief.has_collected = true;
-                self.relief.reclaim.begin(Now::read().tick);
+                let size_delay = self.context.runtime.layer_size_delay();
+                self.relief.reclaim.begin(Now::read().tick, size_delay);
                 self.collect_images(u64::MAX);
                 return;
             }

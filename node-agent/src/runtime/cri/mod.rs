@@ -573,6 +573,10 @@ impl Runtime for CriRuntime {
         Ok(places.next().map(|found| PathBuf::from(found.mountpoint)))
     }
 
+    fn layer_size_delay(&self) -> Duration {
+        limits::LAYER_SIZE_DELAY
+    }
+
     async fn writable_layers(&self) -> Result<BTreeMap<String, DiskUse>, RuntimeError> {
         let filter = cri::ContainerStatsFilter {
             label_selector: self.selector(),
