@@ -262,9 +262,13 @@ fn deleted_files(
 ///
 /// Directories below [`limits::MEASURED_DEPTH_MAX`] could hide anything. Then all that the file system has in use counts.
 pub(crate) fn used(place: &Path) -> DiskUse {
-    let mut sum = DiskUse::default();
     let Ok(root) = place.symlink_metadata() else {
-        return sum;
+        return DiskUse::default();
+    };
+    // ext4 never shrinks a directory. Its first block is left out, so that a new volume is empty.
+    let mut sum = DiskUse {
+        bytes: of_file(root.blocks()).bytes.saturating_sub(root.blksize()),
+        inodes: 0,
     };
     if add_below(place, (root.dev(), 0), &mut sum) {
         sum
@@ -366,6 +370,17 @@ mod tests {
         assert_eq!(found.inodes, 3);
         assert!((200 * 1024..300 * 1024).contains(&found.bytes), "{found:?}");
         assert_eq!(used(&directory.path().join("absent")), DiskUse::default());
+    }
+
+    #[test]
+    fn the_blocks_of_the_measured_directory_count() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(used(directory.path()), DiskUse::default());
+        for number in 0..500 {
+            File::create(directory.path().join(format!("{number:0200}"))).unwrap();
+        }
+        let root = directory.path().metadata().unwrap();
+        assert!(used(directory.path()).bytes + root.blksize() >= root.blocks() * BLOCK_BYTES);
     }
 
     #[test]
