@@ -26,7 +26,7 @@ pub(crate) enum Run<'a> {
 /// Returns true if a container runs, or if the runtime does not know.
 pub(crate) fn may_run(container: &ContainerInfo) -> bool {
     match container.state {
-        ContainerState::Running | ContainerState::Unknown => true,
+        ContainerState::Running | ContainerState::Unknown | ContainerState::Lost => true,
         ContainerState::Created | ContainerState::Exited => false,
     }
 }

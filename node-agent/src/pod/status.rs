@@ -204,7 +204,8 @@ impl Builder<'_> {
                 let is_started = !awaits_hook && (!has_startup || verdict.is_some_and(|verdict| verdict.started));
                 let is_ready = is_started && (!has_readiness || verdict.is_some_and(|verdict| verdict.ready));
                 status.started = Some(is_started);
-                status.ready = is_ready && (!is_init || is_sidecar(container));
+                let is_lost = info.state == crate::runtime::ContainerState::Lost;
+                status.ready = is_ready && !is_lost && (!is_init || is_sidecar(container));
                 status.container_id = self.full_id(&info.id);
                 status.image_id.clone_from(&info.image_id);
                 status.state = Some(ContainerState {

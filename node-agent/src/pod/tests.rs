@@ -1293,6 +1293,18 @@ fn a_container_that_the_runtime_cannot_describe_ends_with_its_sandbox() {
 }
 
 #[test]
+fn a_container_that_the_runtime_has_lost_is_stopped_and_runs_again() {
+    let mut world = World::new(mk_pod("OnFailure", vec![mk_container("a")]));
+    world.settle();
+    world.observed.containers[0].state = ContainerState::Unknown;
+    assert_eq!(world.step(), "nothing", "one failed call must not stop a container");
+    world.observed.containers[0].state = ContainerState::Lost;
+    assert!(!world.status().container_statuses[0].ready);
+    assert_eq!(world.step(), "stop a in 30 s");
+    assert_eq!(world.settle().last().unwrap(), "run a 1");
+}
+
+#[test]
 fn no_wait_depends_on_the_wall_clock() {
     for change in [-3_600, 3_600] {
         let container = mk_container("a");

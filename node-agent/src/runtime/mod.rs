@@ -305,8 +305,10 @@ pub enum ContainerState {
     Running,
     /// Ended.
     Exited,
-    /// The runtime does not know.
+    /// The runtime has not described the container. A later list may do so.
     Unknown,
+    /// The runtime reports that it does not know the state. The container may run, and only a stop ends this state.
+    Lost,
 }
 
 /// A container in the runtime's list.

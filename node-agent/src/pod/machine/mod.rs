@@ -150,7 +150,7 @@ impl<'a> Machine<'a> {
         // sandbox.
         let are_untold = self
             .live_containers()
-            .all(|container| container.state == ContainerState::Unknown);
+            .all(|container| matches!(container.state, ContainerState::Unknown | ContainerState::Lost));
         if are_untold && left.is_zero() {
             return None;
         }

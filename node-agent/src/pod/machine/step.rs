@@ -127,7 +127,8 @@ impl Machine<'_> {
         });
         let resized = resize::must_restart(&self.journal, container, info);
         let replaced = has_other_image(container, &info.image) || resized;
-        if failed.is_none() && !replaced {
+        // A lost container gets no probes, and the runtime does not report its end.
+        if failed.is_none() && !replaced && info.state != ContainerState::Lost {
             return Step::Up;
         }
         if replaced && let Some(entry) = self.journal.containers.get_mut(&container.name) {

@@ -425,6 +425,8 @@ pub(super) fn container_info(listed: cri::Container, status: cri::ContainerStatu
             Ok(cri::ContainerState::ContainerCreated) => ContainerState::Created,
             Ok(cri::ContainerState::ContainerRunning) => ContainerState::Running,
             Ok(cri::ContainerState::ContainerExited) => ContainerState::Exited,
+            // `status_without_details` also has this state, but the runtime's list then has another one.
+            Ok(cri::ContainerState::ContainerUnknown) if listed.state == status.state => ContainerState::Lost,
             Ok(cri::ContainerState::ContainerUnknown) | Err(_) => ContainerState::Unknown,
         },
         image: listed
@@ -575,6 +577,21 @@ mod tests {
                 ids_of(of_container.and_then(|security| security.namespace_options)),
                 expected
             );
+        }
+    }
+
+    #[test]
+    fn a_container_is_lost_only_if_the_runtime_lists_it_as_unknown() {
+        for (state, expected) in [
+            (cri::ContainerState::ContainerUnknown, ContainerState::Lost),
+            (cri::ContainerState::ContainerRunning, ContainerState::Unknown),
+        ] {
+            let listed = cri::Container {
+                state: state.into(),
+                ..Default::default()
+            };
+            let status = status_without_details(&listed, true);
+            assert_eq!(container_info(listed, status).state, expected);
         }
     }
 
