@@ -47,6 +47,12 @@ pub const NODE_EVENT_MAX_BYTES: usize = 32 << 10;
 /// Largest footprint of a new mirror pod, in bytes.
 pub const MIRROR_POD_MAX_BYTES: usize = 128 << 10;
 
+/// Shortest prefix of an IPv4 pod range that a node may ask for, in bits. The range holds about 1,000 pods.
+pub const NODE_POD_PREFIX_V4_MIN_BITS: u8 = 22;
+
+/// Shortest prefix of an IPv6 pod range that a node may ask for, in bits.
+pub const NODE_POD_PREFIX_V6_MIN_BITS: u8 = 64;
+
 /// Maximum number of mirror pods of one node.
 pub const MIRROR_PODS_PER_NODE: usize = 64;
 

@@ -21,7 +21,9 @@ use trireme_proto::{
 };
 use trireme_store::kv::Consistency;
 
-use super::{Registry, Stored, change::Attempts, growth::require_size_of_node_object};
+use super::{
+    Registry, Stored, change::Attempts, growth::require_size_of_node_object, pod_ranges::require_narrow_pod_ranges,
+};
 use crate::{
     admission::{
         Decoded,
@@ -276,6 +278,7 @@ impl Registry {
             return Err(ApiError::invalid(&Node::INFO, name, &errors.into_errors()));
         }
         require_size_of_node_object(&node)?;
+        require_narrow_pod_ranges(&node)?;
         // The name was checked above.
         let permit = Permit::system("node-registration", None);
         self.create(&permit, Decoded::internal(Box::new(node)), false).await

@@ -15,7 +15,7 @@ use trireme_logic::{
 use trireme_proto::api::core::v1::Node;
 
 use super::{Registry, latest_revision};
-use crate::status::ApiError;
+use crate::{limits, status::ApiError};
 
 /// Ranges that requests to this server are trying to store.
 #[derive(Debug, Default)]
@@ -51,6 +51,26 @@ impl Registry {
         offered.extend(&own);
         Ok(Some(Offer { all, own }))
     }
+}
+
+/// Refuses a new node that asks for a wide pod range. A few such nodes would fill the cluster's range.
+pub(super) fn require_narrow_pod_ranges(node: &Node) -> Result<(), ApiError> {
+    for range in node.spec.iter().flat_map(|spec| &spec.pod_cidrs) {
+        let min_bits = if range.contains(':') {
+            limits::NODE_POD_PREFIX_V6_MIN_BITS
+        } else {
+            limits::NODE_POD_PREFIX_V4_MIN_BITS
+        };
+        // Validation refuses text that is not a range.
+        let bits = range.rsplit_once('/').and_then(|(_, bits)| bits.parse::<u8>().ok());
+        if bits.is_some_and(|bits| bits < min_bits) {
+            return Err(ApiError::forbidden(format!(
+                "the pod range {range} is wider than /{min_bits}; pass a smaller --pod-cidr, or let an administrator create \
+                 the node with this spec.podCIDR"
+            )));
+        }
+    }
+    Ok(())
 }
 
 impl OfferedRanges {

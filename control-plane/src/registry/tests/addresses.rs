@@ -174,6 +174,23 @@ async fn a_node_gets_a_range_after_a_wide_one_and_a_gap_after_the_last_one() {
 }
 
 #[tokio::test]
+async fn only_an_administrator_gives_a_node_a_wide_range() {
+    let harness = Harness::new().await;
+    range_of_new_node(&harness, "prepared", &["10.129.0.0/16"]).await;
+    for (name, range, refusal) in [
+        ("n1", "10.128.0.0/21", Some(Reason::Forbidden)),
+        ("n1", "fd00::/63", Some(Reason::Forbidden)),
+        ("n1", "10.128.0.0/22", None),
+        ("prepared", "10.129.0.0/16", None),
+    ] {
+        let mut node = nodes::mk_node(name, "a");
+        node.spec.get_or_insert_default().pod_cidrs = vec![range.to_owned()];
+        let outcome = harness.registry.upsert_node(&node_permit(name), &node).await;
+        assert_eq!(outcome.err().map(|error| error.reason()), refusal, "{range}");
+    }
+}
+
+#[tokio::test]
 async fn a_full_range_is_reported_after_the_last_guess() {
     let harness = Harness::new().await;
     let range = ServiceCidr {
