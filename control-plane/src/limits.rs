@@ -22,21 +22,27 @@ pub const MEMORY_CRITICAL_PERCENT: u64 = 80;
 /// [`MEMORY_CRITICAL_PERCENT`]. So one namespace takes at most two thirds of what the others leave.
 pub const NAMESPACE_BYTES_A_FREE_BYTE: u64 = 2;
 
-/// Estimated memory up to which a Lease may grow while a server refuses growth, in bytes. Its holder and times vary in length.
-pub const LEASE_RENEWAL_MAX_BYTES: usize = 8 << 10;
+/// Footprint up to which a Lease may use the reserve of a namespace that may not grow, in bytes.
+pub const LEASE_MAX_BYTES_IN_SHORTAGE: usize = 8 << 10;
 
-/// Footprint that a loop may add to an object while a server refuses growth, in bytes. It holds a binding, a deletion, a finalizer
-/// or some conditions.
+/// Longest holder that a Lease may get without the reserve, in bytes. It holds a host name and a UUID.
+pub const LEASE_HOLDER_FREE_BYTES: usize = 128;
+
+/// Footprint that a loop may add to a Node, a Namespace or a CustomResourceDefinition without the reserve, in bytes. It holds
+/// some taints and conditions.
 pub const LOOP_GROWTH_FREE_BYTES: usize = 8 << 10;
 
-/// Footprint that a user's scale may add to an object without the reserve, in bytes. It holds a larger number, but no new manager.
-pub const SCALE_GROWTH_FREE_BYTES: usize = 64;
-
-/// Footprint that one write of a loop may take from the reserve of a namespace, in bytes. It holds a slice of 100 endpoints.
+/// Footprint that one write may take from the reserve of a namespace, in bytes. It holds a slice of 100 endpoints.
 pub const LOOP_GROWTH_MAX_BYTES: usize = 256 << 10;
 
-/// Smallest reserve of a namespace that may not grow, in bytes. Only loops and scales use it.
+/// Smallest reserve of a namespace that may not grow, in bytes.
 pub const RESERVE_MIN_BYTES: usize = 256 << 10;
+
+/// Largest growth that counts as small, in bytes. It holds a binding, a condition or a field manager.
+pub const SMALL_GROWTH_MAX_BYTES: usize = 1 << 10;
+
+/// Sum of the small growths that a namespace gets after its reserve is used up, in bytes.
+pub const SMALL_GROWTHS_TOTAL_BYTES: usize = 64 << 10;
 
 /// Footprint of a namespace for which its reserve has one more byte, in bytes.
 pub const NAMESPACE_BYTES_A_RESERVE_BYTE: usize = 16;

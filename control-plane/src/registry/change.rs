@@ -187,8 +187,8 @@ impl Registry {
             if attempts.dry_run {
                 return Ok(step.into_changed(&reading.stored, reading.stored.revision()));
             }
-            if let Step::Put(_, value) = &step {
-                self.require_memory_for_change(permit, &reading.stored, value)?;
+            if let Step::Put(object, value) = &step {
+                self.require_memory_for_change(permit, &reading.stored, &**object, value)?;
             }
             let revision = reading.stored.revision();
             match self.write(permit, step, reading.stored, &charges).await? {

@@ -84,20 +84,6 @@ pub(super) fn status_footprint(ops: &'static dyn KindOps, mut value: &[u8]) -> u
     })
 }
 
-/// Returns the part of an object's footprint that its labels and annotations take, in bytes.
-pub(super) fn labels_footprint(ops: &'static dyn KindOps, mut value: &[u8]) -> usize {
-    let Some(field) = schema_of(Some(ops)).and_then(|schema| schema.field("metadata")) else {
-        return 0;
-    };
-    let metadata = std::iter::from_fn(|| take_field(&mut value)).find(|(number, _)| *number == field.number);
-    metadata.zip(field.message()).map_or(0, |((_, mut content), schema)| {
-        let maps = ["labels", "annotations"].map(|name| schema.field(name).map(|map| map.number));
-        let entries = std::iter::from_fn(|| take_field(&mut content));
-        let entries = entries.filter(|(number, _)| maps.contains(&Some(*number)));
-        entries.map(|(_, entry)| entry.len() + MAP_ENTRY_BYTES).sum()
-    })
-}
-
 /// Returns the name of the footprint in which an object of a namespace counts.
 pub(super) fn counted_in<'a>(info: &KindInfo, namespace: &'a str) -> &'a str {
     if is_event(info) { EVENTS } else { namespace }

@@ -6,8 +6,10 @@
 //! A node's requests are refused as those of a user. Its registration and its statuses keep the cluster running, so a shortage
 //! does not stop them. Instead, all that a node writes has a maximum footprint.
 //!
-//! Loops are refused, too, because they copy what users write, often many times. The exceptions keep applications running, and each
-//! has a bound: a fixed set of objects, a few bytes for an object that exists, or the reserve of the namespace.
+//! Loops are refused, too, because they copy what users write, often many times.
+//!
+//! The exceptions keep applications running. A user can repeat a write for each of many objects, and can replace what it has added
+//! with other data. So an exception uses the reserve of the namespace, unless it is small and possible only once for an object.
 
 use std::{
     collections::BTreeMap,
@@ -18,11 +20,11 @@ use trireme_logic::{
     kind::KindInfo,
     object::{KindOps, Object},
 };
-use trireme_proto::api::core::v1::Pod;
+use trireme_proto::api::{coordination::v1::Lease, core::v1::Pod};
 
 use super::{
     Registry, Stored,
-    footprint::{EVENTS, counted_in, footprint, is_event, labels_footprint, status_footprint},
+    footprint::{EVENTS, counted_in, footprint, is_event, status_footprint},
 };
 use crate::{
     auth::{Permit, RequestInfo, Role, Subresource, Verb},
@@ -43,11 +45,18 @@ const UNRESTRICTED_WRITERS: [&str; 4] = [
     "node-registration",
 ];
 
-/// Kinds that list pods. Their total size is services times pods, so even a small growth needs the reserve.
-const ENDPOINT_KINDS: [(&str, &str); 2] = [("", "endpoints"), ("discovery.k8s.io", "endpointslices")];
+/// Kinds that loops may enlarge a little without the reserve. Failover and deletions need that, and tenants do not create them.
+const CLUSTER_KINDS: [(&str, &str); 3] = [
+    ("", "nodes"),
+    ("", "namespaces"),
+    ("apiextensions.k8s.io", "customresourcedefinitions"),
+];
 
-/// Other kinds that loops may create from the reserve.
-const NEEDED_KINDS: [(&str, &str); 4] = [
+/// Kinds that loops may create from the reserve.
+const NEEDED_KINDS: [(&str, &str); 6] = [
+    // A service needs its pods.
+    ("", "endpoints"),
+    ("discovery.k8s.io", "endpointslices"),
     // An administrator's pod needs the default account and the root certificate of its namespace.
     ("", "serviceaccounts"),
     ("", "configmaps"),
@@ -57,19 +66,45 @@ const NEEDED_KINDS: [(&str, &str); 4] = [
     ("certificates.k8s.io", "clustertrustbundles"),
 ];
 
-/// Footprint up to which loops and scales may fill each namespace that may not grow, in bytes. It is fixed at the first use of the reserve.
+/// Treatment of a write that enlarges a namespace that may not grow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Growth {
+    Free,
+    FromReserve,
+    Refused,
+}
+
+/// Reserves of the namespaces that may not grow.
 #[derive(Debug, Default)]
-pub(super) struct Reserves(Mutex<BTreeMap<String, usize>>);
+pub(super) struct Reserves(Mutex<BTreeMap<String, Reserve>>);
+
+#[derive(Debug)]
+struct Reserve {
+    /// Footprint up to which the namespace may fill, in bytes. It is fixed at the first use of the reserve.
+    end_bytes: usize,
+    /// Bytes that are left for small growths beyond `end_bytes`. Larger writes cannot take them.
+    small_bytes: usize,
+}
 
 impl Reserves {
-    /// Returns true if a namespace with a footprint of `bytes` has room for one write that adds `added_bytes`.
-    fn has_room(&self, namespace: &str, bytes: usize, added_bytes: usize) -> bool {
-        let reserve_bytes = limits::RESERVE_MIN_BYTES + bytes / limits::NAMESPACE_BYTES_A_RESERVE_BYTE;
-        let end_bytes = *self.lock().entry(namespace.to_owned()).or_insert(bytes + reserve_bytes);
-        added_bytes <= limits::LOOP_GROWTH_MAX_BYTES && bytes + added_bytes <= end_bytes
+    /// Takes room for one write that adds `added_bytes` to a namespace with a footprint of `bytes`. Returns false if there is none.
+    fn take(&self, namespace: &str, bytes: usize, added_bytes: usize) -> bool {
+        let mut reserves = self.lock();
+        let reserve = reserves.entry(namespace.to_owned()).or_insert(Reserve {
+            end_bytes: bytes + limits::RESERVE_MIN_BYTES + bytes / limits::NAMESPACE_BYTES_A_RESERVE_BYTE,
+            small_bytes: limits::SMALL_GROWTHS_TOTAL_BYTES,
+        });
+        if bytes + added_bytes <= reserve.end_bytes {
+            return added_bytes <= limits::LOOP_GROWTH_MAX_BYTES;
+        }
+        let has_room = added_bytes <= reserve.small_bytes.min(limits::SMALL_GROWTH_MAX_BYTES);
+        if has_room {
+            reserve.small_bytes -= added_bytes;
+        }
+        has_room
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Reserve>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -100,14 +135,18 @@ impl Registry {
         let Some(why) = self.memory_refusal(namespace) else {
             return Ok(());
         };
-        let is_refused = if is_restricted_loop(permit, namespace) {
-            let kind = (info.group, info.plural);
-            let is_needed = ENDPOINT_KINDS.contains(&kind) || NEEDED_KINDS.contains(&kind);
-            !(is_needed && self.has_reserve(namespace, footprint(object.ops(), &object.to_protobuf())))
+        let is_loop = is_restricted_loop(permit, namespace);
+        if !is_loop && !is_restricted(permit) {
+            return Ok(());
+        }
+        let bytes = || footprint(object.ops(), &object.to_protobuf());
+        let is_needed = if is_loop {
+            NEEDED_KINDS.contains(&(info.group, info.plural))
         } else {
-            is_restricted(permit)
+            // The first leader of an election creates the Lease.
+            object.as_any().is::<Lease>() && bytes() <= limits::LEASE_MAX_BYTES_IN_SHORTAGE
         };
-        if is_refused {
+        if !(is_needed && self.take_reserve(namespace, bytes())) {
             return Err(ApiError::forbidden_object(info, &object.metadata().name, why));
         }
         Ok(())
@@ -133,6 +172,7 @@ impl Registry {
         &self,
         permit: &Permit,
         before: &Stored,
+        new: &dyn Object,
         new_value: &[u8],
     ) -> Result<(), ApiError> {
         let (info, key) = (before.kind(), before.key());
@@ -144,35 +184,29 @@ impl Registry {
         let Some(why) = refusal else {
             return Ok(());
         };
-        let old_bytes = footprint(before.ops(), before.value());
-        let new_bytes = footprint(before.ops(), new_value);
+        let (ops, old) = (before.ops(), &**before.object()?);
+        let old_bytes = lease_footprint(old).unwrap_or_else(|| footprint(ops, before.value()));
+        let new_bytes = lease_footprint(new).unwrap_or_else(|| footprint(ops, new_value));
         let added_bytes = new_bytes.saturating_sub(old_bytes);
-        let is_refused = if is_restricted_loop(permit, namespace) {
-            // A user can make a loop copy new labels or annotations any number of times.
-            let is_copy = labels_footprint(before.ops(), new_value) > labels_footprint(before.ops(), before.value());
-            let free_bytes = if is_copy { 0 } else { free_growth_bytes(info) };
-            added_bytes > free_bytes && !self.has_reserve(namespace, added_bytes)
+        let growth = if added_bytes == 0 || begins_deletion(old, new) {
+            Growth::Free
+        } else if is_restricted_loop(permit, namespace) {
+            growth_by_loop(info, added_bytes)
+        } else if let Some(request) = permit.request_info().filter(|_| is_restricted(permit)) {
+            growth_by_request((request.verb(), request.subresource()), info, new_bytes)
         } else {
-            is_restricted(permit)
-                && permit
-                    .request_info()
-                    .is_some_and(|request| match request.subresource() {
-                        // Each new field manager adds an entry.
-                        Subresource::Scale => {
-                            added_bytes > limits::SCALE_GROWTH_FREE_BYTES && !self.has_reserve(namespace, added_bytes)
-                        }
-                        subresource => is_growth((request.verb(), subresource), info, old_bytes, new_bytes),
-                    })
+            Growth::Free
         };
-        if is_refused {
-            return Err(ApiError::forbidden_object(info, &key.name, why));
+        match growth {
+            Growth::Free => Ok(()),
+            Growth::FromReserve if self.take_reserve(namespace, added_bytes) => Ok(()),
+            Growth::FromReserve | Growth::Refused => Err(ApiError::forbidden_object(info, &key.name, why)),
         }
-        Ok(())
     }
 
-    fn has_reserve(&self, namespace: &str, added_bytes: usize) -> bool {
+    fn take_reserve(&self, namespace: &str, added_bytes: usize) -> bool {
         self.reserves
-            .has_room(namespace, self.namespace_bytes(namespace), added_bytes)
+            .take(namespace, self.namespace_bytes(namespace), added_bytes)
     }
 
     fn namespace_bytes(&self, namespace: &str) -> usize {
@@ -293,30 +327,55 @@ fn is_restricted_loop(permit: &Permit, namespace: &str) -> bool {
     permit.is_system() && namespace != settings::NAMESPACE && !UNRESTRICTED_WRITERS.contains(&permit.identity().name())
 }
 
-/// Returns the footprint that a loop may add to an object without the reserve, in bytes.
-fn free_growth_bytes(info: &KindInfo) -> usize {
-    if ENDPOINT_KINDS.contains(&(info.group, info.plural)) {
-        0
+/// Returns the footprint of a Lease without the fields that an election changes, in bytes; `None` for other objects.
+fn lease_footprint(object: &dyn Object) -> Option<usize> {
+    let mut lease = object.downcast_ref::<Lease>()?.clone();
+    // The stored value has no version.
+    lease.metadata.get_or_insert_default().resource_version.clear();
+    let spec = lease.spec.get_or_insert_default();
+    spec.holder_identity
+        .take_if(|holder| holder.len() <= limits::LEASE_HOLDER_FREE_BYTES);
+    spec.lease_duration_seconds = None;
+    spec.lease_transitions = None;
+    spec.acquire_time = None;
+    spec.renew_time = None;
+    Some(footprint(object.ops(), &Object::to_protobuf(&lease)))
+}
+
+/// Returns true if a change marks an object for deletion. No later change can remove the mark.
+fn begins_deletion(old: &dyn Object, new: &dyn Object) -> bool {
+    old.metadata().deletion_timestamp.is_none() && new.metadata().deletion_timestamp.is_some()
+}
+
+/// Returns the treatment of a change by which a loop enlarges an object.
+fn growth_by_loop(info: &KindInfo, added_bytes: usize) -> Growth {
+    if CLUSTER_KINDS.contains(&(info.group, info.plural)) && added_bytes <= limits::LOOP_GROWTH_FREE_BYTES {
+        Growth::Free
     } else {
-        limits::LOOP_GROWTH_FREE_BYTES
+        Growth::FromReserve
     }
 }
 
-/// Returns true if a change enlarges an object. Changes that free memory or keep the cluster running do not count, although
-/// they can add some bytes.
-fn is_growth(request: (Verb, Subresource), info: &KindInfo, old_bytes: usize, new_bytes: usize) -> bool {
-    let is_needed = match (request, (info.group, info.plural)) {
+/// Returns the treatment of a request that enlarges an object to a footprint of `new_bytes`.
+fn growth_by_request(request: (Verb, Subresource), info: &KindInfo, new_bytes: usize) -> Growth {
+    match (request, (info.group, info.plural)) {
+        // A budget gets one entry for a pod whose deletion then begins.
+        ((_, Subresource::Eviction), ("policy", "poddisruptionbudgets")) => Growth::Free,
         ((Verb::Delete | Verb::DeleteCollection, _), _)
-        | ((_, Subresource::Eviction | Subresource::Binding), _)
-        | ((_, Subresource::Status), ("", "nodes")) => true,
-        (_, ("coordination.k8s.io", "leases")) => new_bytes <= limits::LEASE_RENEWAL_MAX_BYTES,
-        _ => false,
-    };
-    new_bytes > old_bytes && !is_needed
+        | ((_, Subresource::Eviction | Subresource::Binding | Subresource::Scale), _)
+        | ((_, Subresource::Status), ("", "nodes")) => Growth::FromReserve,
+        (_, ("coordination.k8s.io", "leases")) if new_bytes <= limits::LEASE_MAX_BYTES_IN_SHORTAGE => {
+            Growth::FromReserve
+        }
+        _ => Growth::Refused,
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use trireme_logic::testing::mk_meta;
+    use trireme_proto::api::coordination::v1::LeaseSpec;
+
     use super::*;
     use crate::admission::ops_of;
 
@@ -324,44 +383,100 @@ mod tests {
     fn a_reserve_does_not_grow_with_its_use() {
         let (reserves, bytes) = (Reserves::default(), 100 << 20);
         let end_bytes = bytes + bytes / limits::NAMESPACE_BYTES_A_RESERVE_BYTE + limits::RESERVE_MIN_BYTES;
-        assert!(reserves.has_room("a", bytes, limits::LOOP_GROWTH_MAX_BYTES));
-        assert!(!reserves.has_room("a", bytes, limits::LOOP_GROWTH_MAX_BYTES + 1));
-        assert!(reserves.has_room("a", end_bytes - 1, 1));
-        assert!(!reserves.has_room("a", end_bytes, 1));
-        assert!(reserves.has_room("b", end_bytes, 1), "each namespace has its own");
+        let large = limits::SMALL_GROWTH_MAX_BYTES + 1;
+        assert!(reserves.take("a", bytes, limits::LOOP_GROWTH_MAX_BYTES));
+        assert!(!reserves.take("a", bytes, limits::LOOP_GROWTH_MAX_BYTES + 1));
+        assert!(reserves.take("a", end_bytes - large, large));
+        assert!(!reserves.take("a", end_bytes - large + 1, large));
+        assert!(reserves.take("b", end_bytes, large), "each namespace has its own");
     }
 
     #[test]
-    fn only_endpoints_need_the_reserve_for_a_small_growth() {
-        for (group, plural) in ENDPOINT_KINDS {
-            assert_eq!(free_growth_bytes(ops_of(group, plural).info()), 0);
+    fn small_growths_beyond_the_reserve_have_a_fixed_sum() {
+        let (reserves, full) = (Reserves::default(), 2 * limits::RESERVE_MIN_BYTES);
+        assert!(reserves.take("a", 0, 1));
+        for _ in 0..limits::SMALL_GROWTHS_TOTAL_BYTES / limits::SMALL_GROWTH_MAX_BYTES {
+            assert!(reserves.take("a", full, limits::SMALL_GROWTH_MAX_BYTES));
         }
-        for (group, plural) in NEEDED_KINDS {
-            let bytes = free_growth_bytes(ops_of(group, plural).info());
-            assert_eq!(bytes, limits::LOOP_GROWTH_FREE_BYTES);
-        }
+        assert!(!reserves.take("a", full, 1));
+        assert!(reserves.take("a", 0, 1), "deletions free the reserve");
     }
 
     #[test]
-    fn only_changes_that_enlarge_an_object_without_need_are_growth() {
+    fn an_election_does_not_enlarge_a_lease_but_a_long_holder_does() {
+        let measure = |spec: LeaseSpec| {
+            let lease = Lease {
+                metadata: Some(mk_meta("shop", "a")),
+                spec: Some(spec),
+            };
+            lease_footprint(&lease).expect("a Lease")
+        };
+        let held = |holder_bytes: usize| {
+            let mut spec = LeaseSpec {
+                holder_identity: Some("x".repeat(holder_bytes)),
+                lease_duration_seconds: Some(15),
+                lease_transitions: Some(1_000),
+                ..LeaseSpec::default()
+            };
+            spec.acquire_time.get_or_insert_default();
+            spec.renew_time.get_or_insert_default();
+            spec
+        };
+        let (empty, max) = (measure(LeaseSpec::default()), limits::LEASE_HOLDER_FREE_BYTES);
+        assert_eq!(measure(held(max)), empty);
+        assert!(measure(held(max + 1)) > empty + max);
+    }
+
+    #[test]
+    fn only_the_first_step_of_a_deletion_is_free() {
+        let running = Pod {
+            metadata: Some(mk_meta("shop", "a")),
+            ..Pod::default()
+        };
+        let mut ending = running.clone();
+        let meta = ending.metadata.get_or_insert_default();
+        meta.deletion_timestamp.get_or_insert_default();
+        assert!(begins_deletion(&running, &ending));
+        assert!(!begins_deletion(&ending, &ending));
+        assert!(!begins_deletion(&running, &running));
+    }
+
+    #[test]
+    fn loops_need_the_reserve_for_the_objects_of_tenants() {
+        let free_bytes = limits::LOOP_GROWTH_FREE_BYTES;
+        for (group, plural) in CLUSTER_KINDS {
+            let info = ops_of(group, plural).info();
+            assert_eq!(growth_by_loop(info, free_bytes), Growth::Free);
+            assert_eq!(growth_by_loop(info, free_bytes + 1), Growth::FromReserve);
+        }
+        assert_eq!(growth_by_loop(ops_of("", "pods").info(), 1), Growth::FromReserve);
+    }
+
+    #[test]
+    fn needed_requests_use_the_reserve_and_others_are_refused() {
         let (pods, nodes) = (ops_of("", "pods").info(), ops_of("", "nodes").info());
         let leases = ops_of("coordination.k8s.io", "leases").info();
+        let budgets = ops_of("policy", "poddisruptionbudgets").info();
+        let deployments = ops_of("apps", "deployments").info();
         let (update, status) = ((Verb::Update, Subresource::None), (Verb::Patch, Subresource::Status));
-        for (request, info, new_bytes, expected) in [
-            (update, pods, 101, true),
-            (update, pods, 100, false),
-            (update, pods, 99, false),
-            (status, pods, 101, true),
-            (status, nodes, 101, false),
-            (update, nodes, 101, true),
-            ((Verb::Delete, Subresource::None), pods, 101, false),
-            ((Verb::DeleteCollection, Subresource::None), pods, 101, false),
-            ((Verb::Create, Subresource::Eviction), pods, 101, false),
-            (update, leases, limits::LEASE_RENEWAL_MAX_BYTES, false),
-            (update, leases, limits::LEASE_RENEWAL_MAX_BYTES + 1, true),
+        let eviction = (Verb::Create, Subresource::Eviction);
+        let max_bytes = limits::LEASE_MAX_BYTES_IN_SHORTAGE;
+        for (request, info, expected) in [
+            (update, pods, Growth::Refused),
+            (status, pods, Growth::Refused),
+            (update, nodes, Growth::Refused),
+            (status, nodes, Growth::FromReserve),
+            ((Verb::Delete, Subresource::None), pods, Growth::FromReserve),
+            ((Verb::DeleteCollection, Subresource::None), pods, Growth::FromReserve),
+            ((Verb::Create, Subresource::Binding), pods, Growth::FromReserve),
+            ((Verb::Patch, Subresource::Scale), deployments, Growth::FromReserve),
+            (eviction, pods, Growth::FromReserve),
+            (eviction, budgets, Growth::Free),
+            (update, leases, Growth::FromReserve),
         ] {
-            let got = is_growth(request, info, 100, new_bytes);
-            assert_eq!(got, expected, "{request:?} {} {new_bytes}", info.plural);
+            let got = growth_by_request(request, info, max_bytes);
+            assert_eq!(got, expected, "{request:?} {}", info.plural);
         }
+        assert_eq!(growth_by_request(update, leases, max_bytes + 1), Growth::Refused);
     }
 }

@@ -64,7 +64,8 @@ async fn a_shortage_leaves_loops_only_small_writes_that_are_needed() {
 }
 
 #[tokio::test]
-async fn annotations_that_a_loop_adds_need_the_reserve() {
+async fn all_that_a_loop_adds_needs_the_reserve() {
+    const STEP_BYTES: usize = 4 << 10;
     let harness = Harness::new().await;
     let world = WorldCache::new();
     harness.registry.find_by(world.clone());
@@ -73,12 +74,10 @@ async fn annotations_that_a_loop_adds_need_the_reserve() {
     harness.create(copy.clone()).await.expect("created");
     harness.registry.limit_footprints(Some(0));
 
-    // Each step is smaller than the free growth. All of them are larger than the reserve.
     let mut refusal = None;
-    for step in 0..4 * limits::RESERVE_MIN_BYTES / limits::LOOP_GROWTH_FREE_BYTES {
+    for step in 0..2 * limits::RESERVE_MIN_BYTES / STEP_BYTES {
         world.wait_for(harness.revision()).await.expect("it follows");
-        let annotations = &mut copy.metadata.get_or_insert_default().annotations;
-        annotations.extend((0..limits::LOOP_GROWTH_FREE_BYTES / 256).map(|n| (format!("k{step}-{n}"), String::new())));
+        copy.data.insert(format!("k{step}"), "x".repeat(STEP_BYTES));
         let larger = Decoded::internal(Box::new(copy.clone()));
         refusal = harness.registry.update(&system(), larger, false).await.err();
         if refusal.is_some() {
