@@ -1,6 +1,8 @@
 //! Limits and periods of the API server, each with its unit. Client input is checked against them before it is used
 //! (invariant I9).
 
+pub(crate) mod scaled;
+
 use std::time::Duration;
 
 /// Largest object, as stored, in bytes.
@@ -491,18 +493,37 @@ pub const DEFAULT_ROLES_RETRY: Duration = Duration::from_millis(200);
 /// Maximum number of connections of one listener.
 pub const CONNECTIONS_MAX: usize = 20_000;
 
-/// Number of connections that each address can have, whatever others do.
-pub const ADDRESS_CONNECTIONS: usize = 16;
+/// Memory that each connection of a stranger or user counts, in bytes. It is the sum of the buffers that a client can fill: 160 KiB of
+/// TLS, [`COALESCED_BYTES`], and either twice [`HTTP1_BUFFER_BYTES`] or 208 KiB of HTTP/2 (frames, two responses, and one step each of
+/// [`HEADER_TABLE_STEP_BYTES`] and [`CONNECTION_GROWTH_STEP_BYTES`]). The rest is for its tasks.
+pub const CONNECTION_BYTES: usize = 512 << 10;
 
-/// Number of connections of a node that do not count for its address. Each log and each stream into a pod needs one.
+/// Step in which an HTTP/2 connection counts more for the library's buffers that never shrink, in bytes. Less than one step is free.
+pub const CONNECTION_GROWTH_STEP_BYTES: usize = 64 << 10;
+
+/// Memory that the HTTP/2 library keeps for each stream that a connection once had at the same time, in bytes.
+pub const KEPT_STREAM_BYTES: usize = 1 << 10;
+
+/// Memory that it keeps for each frame of data that once waited at the same time, in bytes.
+pub const KEPT_FRAME_BYTES: usize = 256;
+
+/// Memory that its Huffman decoder keeps, in bytes for each byte of the connection's largest header block.
+pub const KEPT_BYTES_A_BLOCK_BYTE: usize = 4;
+
+/// Largest pool for the connections of strangers and users on one port, in bytes.
+pub const CONNECTION_POOL_BYTES: usize = 12_288 * CONNECTION_BYTES;
+
+/// Connections without credentials displace those of users until they have this fraction (1/n) of the pool.
+pub const STRANGERS_POOL_SHARE: usize = 4;
+
+/// Maximum number of a holder's oldest connections among which one is chosen to be displaced.
+pub const DISPLACEMENT_CANDIDATES_MAX: usize = 64;
+
+/// Maximum number of connections of a node outside the pool. Each log and each stream into a pod needs one.
 pub const NODE_CONNECTIONS: usize = 2_048;
 
-/// Number of further connections that all addresses share; users have as many of their own. It lets 5,000 nodes behind one address
-/// connect at the same time.
-pub const SHARED_CONNECTIONS: usize = 6_144;
 // Strangers and users cannot fill the port, however many addresses they have.
-const _: () =
-    assert!(CALLER_COUNTERS * ADDRESS_CONNECTIONS + 2 * SHARED_CONNECTIONS + NODE_CONNECTIONS < CONNECTIONS_MAX);
+const _: () = assert!(CONNECTION_POOL_BYTES / CONNECTION_BYTES + NODE_CONNECTIONS < CONNECTIONS_MAX);
 
 /// Time limit for a TLS handshake.
 pub const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -519,8 +540,8 @@ pub const MESSAGE_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of unfinished and unread messages of one connection, in bytes.
 pub const CONNECTION_UNFINISHED_BYTES: usize = 128 << 20;
 
-/// Maximum size of such messages on a port, in bytes. Users have this much together, and so have nodes, and the servers with the
-/// administrators.
+/// Maximum size of such messages on a port, in bytes. Servers and administrators have this much together. So have users, and
+/// nodes, if the server has enough memory.
 pub const PORT_UNFINISHED_BYTES: usize = 512 << 20;
 
 /// Number of unsent responses that each connection can have, whatever others do.
@@ -532,13 +553,10 @@ pub const UNSENT_RESPONSE_BYTES: usize = 16 << 10;
 /// Number of unfinished requests without credentials that each address can have, whatever others do.
 pub const ADDRESS_UNFINISHED_REQUESTS: usize = 1;
 
-/// Maximum size of the further messages of all callers without credentials, in bytes.
-pub const STRANGERS_UNFINISHED_BYTES: usize = 64 << 20;
-
 /// Maximum number of requests of one address that wait for the check of their token, for example by a webhook.
 pub const ADDRESS_TOKEN_CHECKS_MAX: usize = 256;
 
-/// Number of callers that it takes to use up one of these limits.
+/// Number of callers that it takes to use up a limit that they share. On a server with little memory it can take fewer.
 pub const UNFINISHED_SHARES: usize = 4;
 
 /// Number of counters over which callers are spread by chance. Callers with the same counter share its limit.
@@ -547,10 +565,6 @@ pub const CALLER_COUNTERS: usize = 256;
 /// Maximum number of watches of one user, or of the accounts of one namespace, that are starting or have unsent data. Further ones
 /// are refused.
 pub const UNREAD_WATCHES_MAX: usize = 256;
-/// Maximum size of their unsent data that other watches do not share, in bytes. A watch whose next event does not fit ends.
-pub const UNREAD_WATCHES_BYTES: usize = 256 << 20;
-/// Maximum estimated memory of all open watches of one user, or of the accounts of one namespace, in bytes.
-pub const OPEN_WATCHES_BYTES: usize = 512 << 20;
 /// Estimated memory of a watch without selectors, in bytes.
 pub const WATCH_BYTES: usize = 16 << 10;
 /// Estimated memory of a parsed selector for each byte of its text.
@@ -581,10 +595,6 @@ pub const TRAILERS_MAX_BYTES: usize = 64;
 /// Input after which an HTTP/2 connection passes on its requests before it reads more, in bytes. Servers and administrators are
 /// exempt. It must hold more than [`PENDING_RESET_STREAMS_MAX`] small requests, so that a rapid reset is noticed.
 pub const POLL_READ_BYTES: usize = 64 << 10;
-
-/// Estimated memory of the HTTP/2 requests whose tasks have not started, at which connections stop reading, in bytes. Connections
-/// without a certificate have this much together, and so have the users and nodes with one.
-pub const QUEUED_REQUESTS_BYTES: usize = 32 << 20;
 
 /// Size that is counted for a request without credentials before its body, in bytes.
 pub const STRANGER_HEAD_BYTES: usize = 64 << 10;
@@ -755,18 +765,8 @@ pub const WEBSOCKET_MESSAGE_MAX_BYTES: usize = 1 << 20;
 pub const WEBSOCKET_INPUT_MAX_BYTES: usize = 16 << 20;
 /// Step in which the largest message of a WebSocket is counted, in bytes. The first one is free.
 pub const WEBSOCKET_STEP_BYTES: usize = 128 << 10;
-/// Maximum size of these messages for one user, or for the accounts of one namespace, in bytes. All together have
-/// [`UNFINISHED_SHARES`] times as much.
-pub const TENANT_WEBSOCKET_BYTES: usize = 64 << 20;
 /// Maximum size of the unsent data of a WebSocket, in bytes. Pongs pile up there if a client sends pings and does not read.
 pub const WEBSOCKET_UNSENT_MAX_BYTES: usize = 256 << 10;
-
-/// Maximum number of logs and streams into pods of one user, or of the accounts of one namespace; the same for their WebSocket and
-/// SPDY connections. All together have [`UNFINISHED_SHARES`] times as many.
-pub const TENANT_STREAMS_MAX: usize = 256;
-/// Maximum number of watches over WebSockets of one user, or of the accounts of one namespace. All together have
-/// [`UNFINISHED_SHARES`] times as many.
-pub const TENANT_WATCH_SOCKETS_MAX: usize = 512;
 
 /// Largest piece of data in one frame of a stream into a pod, in bytes. Clients may send more at a time.
 pub const STREAM_PIECE_MAX_BYTES: usize = 64 << 10;

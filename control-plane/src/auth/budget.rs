@@ -13,7 +13,10 @@ use trireme_logic::account_tokens::account_of_user;
 use trireme_store::flow_control::Flow;
 
 use super::{Identity, Role};
-use crate::limits::CALLER_COUNTERS;
+use crate::limits::{
+    CALLER_COUNTERS,
+    scaled::{Scaled, Shares},
+};
 
 /// Returns the name under which a user is counted.
 ///
@@ -42,7 +45,7 @@ impl Identity {
 #[derive(Debug)]
 pub(crate) struct Budget {
     held: AtomicUsize,
-    most: usize,
+    most: Scaled,
     /// The limit of which this one is a part.
     whole: Option<Arc<Self>>,
 }
@@ -56,10 +59,10 @@ pub(crate) struct Slot {
 
 impl Budget {
     pub(crate) fn new(most: usize) -> Arc<Self> {
-        Self::part_of(None, most)
+        Self::part_of(None, Scaled::fixed(most))
     }
 
-    fn part_of(whole: Option<Arc<Self>>, most: usize) -> Arc<Self> {
+    fn part_of(whole: Option<Arc<Self>>, most: Scaled) -> Arc<Self> {
         let held = AtomicUsize::new(0);
         Arc::new(Self { held, most, whole })
     }
@@ -67,7 +70,7 @@ impl Budget {
     /// Counts `units`, or returns false if they do not fit.
     pub(crate) fn take(&self, units: usize) -> bool {
         let before = self.held.fetch_add(units, Ordering::Relaxed);
-        let fits = before.checked_add(units).is_some_and(|held| held <= self.most)
+        let fits = before.checked_add(units).is_some_and(|held| held <= self.most.now())
             && self.whole.as_ref().is_none_or(|whole| whole.take(units));
         if !fits {
             self.held.fetch_sub(units, Ordering::Relaxed);
@@ -140,8 +143,16 @@ pub(crate) struct CallerBudgets {
 impl CallerBudgets {
     /// Lets each caller hold `each` units, and all together `together`.
     pub(crate) fn new(each: usize, together: Option<usize>) -> Self {
-        let whole = together.map(Budget::new);
-        let part = |_| Budget::part_of(whole.clone(), each);
+        Self::within(together.map(Budget::new).as_ref(), Scaled::fixed(each))
+    }
+
+    /// Creates budgets that follow the server's memory limit.
+    pub(crate) fn scaled(shares: Shares) -> Self {
+        Self::within(Some(&Budget::part_of(None, shares.together)), shares.each)
+    }
+
+    fn within(whole: Option<&Arc<Budget>>, each: Scaled) -> Self {
+        let part = |_| Budget::part_of(whole.cloned(), each);
         Self {
             parts: (0..CALLER_COUNTERS).map(part).collect(),
             hasher: RandomState::new(),

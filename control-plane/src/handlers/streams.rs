@@ -13,15 +13,14 @@ use crate::{
     admission::ops_of,
     auth::{Budget, CallerBudgets, Identity, Permit, Slot, Subresource},
     environment::Environment,
-    limits::{BODY_RETRY, TENANT_STREAMS_MAX, UNFINISHED_SHARES},
+    limits::{BODY_RETRY, scaled::POD_STREAMS},
     nodes::{NodeAccess, NodeStream, tunnel::holding},
     registry::{ReadFrom, Registry},
     status::ApiError,
 };
 
 /// Counts the logs and streams of each tenant. Each holds unread data in both directions.
-pub(super) static STREAMS: LazyLock<CallerBudgets> =
-    LazyLock::new(|| CallerBudgets::new(TENANT_STREAMS_MAX, Some(UNFINISHED_SHARES * TENANT_STREAMS_MAX)));
+pub(super) static STREAMS: LazyLock<CallerBudgets> = LazyLock::new(|| CallerBudgets::scaled(POD_STREAMS));
 
 /// Counts a new log or stream, or the connection that carries it.
 pub(crate) fn admit_stream(budget: &Arc<Budget>) -> Result<Slot, ApiError> {

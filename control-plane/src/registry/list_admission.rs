@@ -28,6 +28,13 @@ pub(super) struct ListAdmission {
 }
 
 impl Registry {
+    /// Sets the limits for unread responses, in bytes, in the order of [`PriorityLevel::ALL`].
+    pub(crate) fn limit_responses(&self, bytes: [usize; 3]) {
+        if let Some(flow_control) = self.kv.flow_control() {
+            flow_control.limit_responses(bytes.map(|bytes| bytes as u64));
+        }
+    }
+
     /// Waits for a seat to read or write about `bytes` bytes.
     ///
     /// # Errors

@@ -16,7 +16,8 @@ use super::{Registry, Selection};
 use crate::{
     auth::{Budget, CallerBudgets, Identity, Role, Slot, tenant_of},
     limits::{
-        BODY_RETRY, OPEN_WATCHES_BYTES, SELECTOR_BYTES_A_BYTE, UNREAD_WATCHES_BYTES, UNREAD_WATCHES_MAX, WATCH_BYTES,
+        BODY_RETRY, SELECTOR_BYTES_A_BYTE, UNREAD_WATCHES_MAX, WATCH_BYTES,
+        scaled::{OPEN_WATCHES_BYTES, UNREAD_WATCHES_BYTES},
     },
     status::ApiError,
 };
@@ -47,8 +48,8 @@ impl Default for UnreadWatches {
     fn default() -> Self {
         Self {
             unread: CallerBudgets::new(UNREAD_WATCHES_MAX, None),
-            open: CallerBudgets::new(OPEN_WATCHES_BYTES, None),
-            unshared: CallerBudgets::new(UNREAD_WATCHES_BYTES, None),
+            open: CallerBudgets::scaled(OPEN_WATCHES_BYTES),
+            unshared: CallerBudgets::scaled(UNREAD_WATCHES_BYTES),
         }
     }
 }
@@ -139,7 +140,7 @@ mod tests {
     #[test]
     fn long_selectors_leave_room_for_fewer_watches() {
         let watches = UnreadWatches::default();
-        let half = OPEN_WATCHES_BYTES / SELECTOR_BYTES_A_BYTE / 2;
+        let half = OPEN_WATCHES_BYTES.each.now() / SELECTOR_BYTES_A_BYTE / 2;
         let first = watches.ticket("ann", half).expect("there is room");
         assert!(watches.ticket("ann", half).is_err());
         assert!(watches.ticket("ann", 0).is_ok());
@@ -156,7 +157,9 @@ mod tests {
             async move { pieces.next().await }
         };
         let budget = watches.unshared.of("ann");
-        let _others = budget.slot_of(UNREAD_WATCHES_BYTES - 4).expect("there is room");
+        let _others = budget
+            .slot_of(UNREAD_WATCHES_BYTES.each.now() - 4)
+            .expect("there is room");
         let held = first(Bytes::from(vec![1; 3])).await;
         assert!(held.is_some());
         assert!(first(Bytes::from(vec![1; 3])).await.is_none());

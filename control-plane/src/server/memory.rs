@@ -1,9 +1,13 @@
-//! Measures the memory of this server, and tells the registry how much of it one namespace may take.
+//! Measures the memory of this server, and tells the registry how much of it one namespace may take. The limits on requests in
+//! progress follow its memory limit.
 
 use std::{convert::Infallible, fs, path::Path, sync::Arc};
 
 use crate::{
-    limits::{MEMORY_CHECK_PERIOD, MEMORY_CRITICAL_PERCENT, MEMORY_HIGH_PERCENT, NAMESPACE_BYTES_A_FREE_BYTE},
+    limits::{
+        MEMORY_CHECK_PERIOD, MEMORY_CRITICAL_PERCENT, MEMORY_HIGH_PERCENT, NAMESPACE_BYTES_A_FREE_BYTE,
+        scaled::{self, RESPONSE_BYTES, Scaled},
+    },
     registry::{Registry, world_cache::WorldCache},
 };
 
@@ -34,6 +38,8 @@ pub(super) async fn watch(registry: Arc<Registry>, world: Arc<WorldCache>) -> In
     loop {
         // These files are not on a disk, so reading them does not block.
         if let Some(memory) = measure(|path| fs::read_to_string(path).ok()) {
+            scaled::follow_memory_limit(memory.limit_bytes);
+            registry.limit_responses(RESPONSE_BYTES.map(Scaled::now));
             let max_bytes = memory.footprint_max_bytes();
             registry.limit_footprints(max_bytes);
             let refuses_all = max_bytes.map(|bytes| bytes == 0);

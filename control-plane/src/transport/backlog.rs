@@ -31,10 +31,12 @@ pub(super) struct Backlog {
 struct State {
     /// Bytes that the connection has received.
     received: usize,
+    /// Number of data frames that it has received.
+    frames: usize,
     /// Number of the last [`Mark`].
     serial: u64,
-    /// Value of `received` and caller of each mark, by its number.
-    marks: BTreeMap<u64, (usize, Option<BodySender>)>,
+    /// Values of `received` and `frames`, and caller of each mark, by its number.
+    marks: BTreeMap<u64, (usize, usize, Option<BodySender>)>,
     /// One for each [`WINDOW_BYTES`] since the oldest mark, after the first.
     steps: Vec<Slot>,
 }
@@ -56,8 +58,16 @@ impl Backlog {
         self.charge(&mut state);
     }
 
+    /// Counts data frames that the connection has received. Returns the number of frames that may still wait.
+    pub(super) fn receive_frames(&self, frames: usize) -> usize {
+        let mut state = lock(&self.state);
+        state.frames += frames;
+        let oldest = state.marks.values().next();
+        oldest.map_or(0, |(_, since, _)| state.frames - since)
+    }
+
     fn charge(&self, state: &mut State) {
-        let Some((since, sender)) = state.marks.values().next() else {
+        let Some((since, _, sender)) = state.marks.values().next() else {
             state.steps.clear();
             return;
         };
@@ -116,8 +126,8 @@ impl Reader {
     fn mark(&self) -> Mark {
         let mut state = lock(&self.backlog.state);
         state.serial += 1;
-        let (serial, received) = (state.serial, state.received);
-        state.marks.insert(serial, (received, self.sender.clone()));
+        let (serial, received, frames) = (state.serial, state.received, state.frames);
+        state.marks.insert(serial, (received, frames, self.sender.clone()));
         Mark(Arc::clone(&self.backlog), serial)
     }
 

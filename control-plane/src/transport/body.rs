@@ -26,7 +26,10 @@ use super::{
 };
 use crate::{
     auth::{Budget, CallerBudgets, Identity, Role, Slot, tenant_of},
-    limits,
+    limits::{
+        self,
+        scaled::{self, Shares},
+    },
     status::ApiError,
 };
 
@@ -49,13 +52,13 @@ pub(super) struct PortBudgets {
 
 impl PortBudgets {
     pub(super) fn new(most: usize) -> Arc<Self> {
-        let divided = |most: usize| CallerBudgets::new(most / limits::UNFINISHED_SHARES, Some(most));
+        let divided = |shares: Shares| CallerBudgets::scaled(shares.at_most(most));
         Arc::new(Self {
             trusted: Budget::new(most),
-            nodes: divided(most),
-            users: divided(most),
+            nodes: divided(scaled::NODES_UNFINISHED_BYTES),
+            users: divided(scaled::USERS_UNFINISHED_BYTES),
             first_requests: CallerBudgets::new(limits::ADDRESS_UNFINISHED_REQUESTS, None),
-            strangers: divided(most.min(limits::STRANGERS_UNFINISHED_BYTES)),
+            strangers: divided(scaled::STRANGERS_UNFINISHED_BYTES),
             token_checks: CallerBudgets::new(limits::ADDRESS_TOKEN_CHECKS_MAX, None),
         })
     }

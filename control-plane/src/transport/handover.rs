@@ -58,11 +58,13 @@ impl Handover {
             // Without a connection there is no client to tell.
             let Ok(upgraded) = upgrade.await else { return };
             shared.released.cancelled().await;
-            let mut connection = TokioIo::new(upgraded);
-            // The end of the response may not be sent yet.
-            if connection.flush().await.is_err() {
-                return;
-            }
+            let served = async move {
+                let mut connection = TokioIo::new(upgraded);
+                // The end of the response may not be sent yet.
+                if connection.flush().await.is_ok() {
+                    session(connection).await;
+                }
+            };
             let refused = async {
                 let error = end.reached().await;
                 tokio::time::sleep(PERMISSION_END_GRACE).await;
@@ -70,7 +72,7 @@ impl Handover {
             };
             tokio::select! {
                 error = refused => tracing::info!(%error, "closed connection: the permission has ended"),
-                () = session(connection) => {}
+                () = served => {}
                 () = shared.shutdown.cancelled() => {}
             }
         };

@@ -22,7 +22,7 @@ use http::{StatusCode, Uri, Version, request::Parts};
 use hyper::body::Body as _;
 
 use super::{allowance::Allowance, body::BodySender, held_body::HeldBody};
-use crate::limits;
+use crate::limits::{self, scaled::QUEUED_REQUESTS_BYTES};
 
 /// Returns the estimated memory of a head, in bytes.
 pub(super) fn head_bytes(head: &Parts) -> usize {
@@ -64,7 +64,7 @@ impl QueuedRequests {
 
     /// Waits until a connection may read more requests.
     pub(super) fn poll_room(&self, context: &Context<'_>) -> Poll<()> {
-        let is_full = || self.bytes.load(Ordering::Relaxed) >= limits::QUEUED_REQUESTS_BYTES;
+        let is_full = || self.bytes.load(Ordering::Relaxed) >= QUEUED_REQUESTS_BYTES.now();
         if is_full() {
             let mut readers = self.readers.lock().unwrap_or_else(PoisonError::into_inner);
             // The request that makes room takes the lock afterwards.
@@ -81,7 +81,9 @@ impl Drop for Queued {
     fn drop(&mut self) {
         let Self(queue, bytes) = self;
         let before = queue.bytes.fetch_sub(*bytes, Ordering::Relaxed);
-        if before >= limits::QUEUED_REQUESTS_BYTES && before - *bytes < limits::QUEUED_REQUESTS_BYTES {
+        let falls_below = |limit: usize| before >= limit && before - *bytes < limit;
+        // The limit can rise while connections wait. They go on at its floor at the latest.
+        if falls_below(QUEUED_REQUESTS_BYTES.now()) || falls_below(QUEUED_REQUESTS_BYTES.at(0)) {
             let readers = std::mem::take(&mut *queue.readers.lock().unwrap_or_else(PoisonError::into_inner));
             readers.into_iter().for_each(Waker::wake);
         }

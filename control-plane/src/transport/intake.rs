@@ -1,7 +1,7 @@
 //! Limits the header blocks that an HTTP/2 connection decodes before a request can count them (invariant I9).
 //!
 //! The HTTP/2 library decodes all input that it can read before it passes on the first request. It also keeps unfinished heads, and
-//! trailers that no handler reads, and the buffers of indexed pseudo-headers.
+//! trailers that no handler reads, and the buffers of indexed pseudo-headers. Its other buffers keep the largest size that they had.
 
 use std::{
     future::poll_fn,
@@ -19,12 +19,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::{
     allowance::Allowance,
     authority::{FRAME_HEADER_BYTES, HEADERS, PADDED, PREFACE, PRIORITY},
+    backlog::Backlog,
     body::BodySender,
+    connections::CountedConnection,
     header_table::HeaderTable,
     heads::QueuedRequests,
 };
 use crate::{auth::Slot, limits};
 
+const DATA: u8 = 0;
 const PUSH_PROMISE: u8 = 5;
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 0x4;
@@ -74,6 +77,13 @@ struct FrameScanner {
     /// True until the current frame ends, if it belongs to a header block.
     has_headers: bool,
     table: HeaderTable,
+    /// Estimated memory of the streams and data frames that have begun in the current poll, in bytes.
+    queued_bytes: usize,
+    /// Number of data frames that the backlog has not counted yet.
+    new_frames: usize,
+    largest_block_bytes: usize,
+    /// True once a header block had several frames.
+    had_split_block: bool,
 }
 
 impl FrameScanner {
@@ -94,6 +104,7 @@ impl FrameScanner {
             self.missing -= payload.len();
             if self.has_headers {
                 self.block.extend_from_slice(payload);
+                self.largest_block_bytes = self.largest_block_bytes.max(self.block.len());
                 if self.missing == 0 {
                     self.end_headers_frame().ok_or_else(malformed)?;
                 }
@@ -120,8 +131,14 @@ impl FrameScanner {
         if !self.has_headers {
             self.table.skip_frame(FRAME_HEADER_BYTES + self.missing);
         }
+        if kind == DATA {
+            self.queued_bytes += limits::KEPT_FRAME_BYTES;
+            self.new_frames += 1;
+        }
         if kind == HEADERS {
+            self.queued_bytes += limits::KEPT_STREAM_BYTES;
             self.is_in_block = flags & END_HEADERS == 0;
+            self.had_split_block |= self.is_in_block;
             let stream = stream_id(stream);
             if stream <= self.newest_stream && (self.missing > limits::TRAILERS_MAX_BYTES || self.is_in_block) {
                 return Err(io::Error::other(format!(
@@ -171,6 +188,12 @@ pub(super) struct Intake {
     allowance: Allowance,
     /// The caller of a connection without a certificate.
     sender: Option<BodySender>,
+    connection: CountedConnection,
+    backlog: Arc<Backlog>,
+    /// Largest estimated memory of streams and waiting frames so far, in bytes.
+    peak_queued_bytes: usize,
+    /// Number of steps of [`limits::CONNECTION_GROWTH_STEP_BYTES`] that the connection counts.
+    growth_steps: usize,
     unfinished_head: Option<Slot>,
     /// One for each [`limits::HEADER_TABLE_STEP_BYTES`] that the HPACK table keeps.
     table_steps: Vec<Slot>,
@@ -182,13 +205,18 @@ impl Intake {
         queue: Arc<QueuedRequests>,
         allowance: Allowance,
         sender: Option<BodySender>,
+        connection: CountedConnection,
     ) -> Self {
         Self {
             frames: FrameScanner::default(),
             read,
             queue,
+            backlog: Backlog::new(allowance.clone()),
             allowance,
             sender,
+            connection,
+            peak_queued_bytes: 0,
+            growth_steps: 0,
             unfinished_head: None,
             table_steps: Vec::new(),
         }
@@ -205,10 +233,20 @@ impl Intake {
         self.queue.poll_room(context)
     }
 
+    /// Returns the connection's unread request data.
+    pub(super) fn backlog(&self) -> Arc<Backlog> {
+        Arc::clone(&self.backlog)
+    }
+
     fn receive(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.read.0.fetch_add(bytes.len(), Ordering::Relaxed);
+        self.backlog.receive(bytes.len());
+        if self.read.0.fetch_add(bytes.len(), Ordering::Relaxed) == 0 {
+            self.frames.queued_bytes = 0;
+        }
         self.frames.scan(bytes)?;
-        if !self.frames.is_in_block {
+        self.count_growth();
+        // Without a certificate, an unfinished head counts as growth. It can hold a token, so strangers must not block it.
+        if !self.frames.is_in_block || self.sender.is_some() {
             self.unfinished_head = None;
         } else if self.unfinished_head.is_none() {
             self.unfinished_head = Some(self.count(limits::UNFINISHED_HEAD_BYTES)?);
@@ -220,6 +258,24 @@ impl Intake {
             self.table_steps.push(step);
         }
         Ok(())
+    }
+
+    /// Counts the library's buffers that never shrink.
+    fn count_growth(&mut self) {
+        let open_bytes = self.connection.activity().open() as usize * limits::KEPT_STREAM_BYTES;
+        let waiting_frames = self.backlog.receive_frames(std::mem::take(&mut self.frames.new_frames));
+        let queued_bytes = self.frames.queued_bytes.max(waiting_frames * limits::KEPT_FRAME_BYTES);
+        self.peak_queued_bytes = self.peak_queued_bytes.max(open_bytes + queued_bytes);
+        let mut bytes = self.peak_queued_bytes + self.frames.largest_block_bytes * limits::KEPT_BYTES_A_BLOCK_BYTE;
+        if self.frames.had_split_block {
+            bytes += limits::UNFINISHED_HEAD_BYTES;
+        }
+        let steps = bytes / limits::CONNECTION_GROWTH_STEP_BYTES;
+        if steps > self.growth_steps {
+            let added = steps - self.growth_steps;
+            self.growth_steps = steps;
+            self.connection.grow(added * limits::CONNECTION_GROWTH_STEP_BYTES);
+        }
     }
 
     fn count(&self, bytes: usize) -> io::Result<Slot> {
@@ -275,7 +331,12 @@ pub(super) mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::auth::Budget;
+    use crate::{auth::Budget, transport::connections::PortConnections};
+
+    /// Returns a connection that is displaced when it grows.
+    fn connection() -> CountedConnection {
+        PortConnections::new(limits::CONNECTION_BYTES).add([192_u8, 0, 2, 1].into())
+    }
 
     /// Returns a frame of stream 1.
     pub(in crate::transport) fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
@@ -287,7 +348,13 @@ pub(super) mod tests {
 
     fn limited<'a>(inner: &'a [u8], read: &PollBytes, queue: &Arc<QueuedRequests>) -> LimitedStream<&'a [u8]> {
         let allowance = Allowance::new(None, CancellationToken::new());
-        let intake = Some(Intake::new(read.clone(), Arc::clone(queue), allowance, None));
+        let intake = Some(Intake::new(
+            read.clone(),
+            Arc::clone(queue),
+            allowance,
+            None,
+            connection(),
+        ));
         LimitedStream { inner, intake }
     }
 
@@ -318,7 +385,7 @@ pub(super) mod tests {
     fn the_buffers_of_indexed_paths_count_until_the_connection_ends() {
         let budget = Budget::new(limits::HEADER_TABLE_STEP_BYTES);
         let allowance = Allowance::new(Some(Arc::clone(&budget)), CancellationToken::new());
-        let mut intake = Intake::new(PollBytes::default(), Arc::default(), allowance, None);
+        let mut intake = Intake::new(PollBytes::default(), Arc::default(), allowance, None, connection());
         intake.receive(PREFACE).expect("a preface");
         // The path has a priority and one byte of padding.
         let path = frame(
@@ -334,6 +401,46 @@ pub(super) mod tests {
         assert!(budget.slot().is_none());
         drop(intake);
         assert!(budget.slot().is_some());
+    }
+
+    #[test]
+    fn a_connection_grows_with_its_peaks_and_not_with_its_traffic() {
+        let (head, data) = (frame(HEADERS, END_HEADERS, &[0x82]), frame(DATA, 0, &[0]));
+        // Input of each poll, number of polls, number of open requests, and the outcome.
+        for (input, polls, open, grows) in [
+            ([head.as_slice(), data.as_slice()].concat(), 1_000, 10, false),
+            (head.clone(), 1, 64, true),
+            (head.repeat(64), 1, 0, true),
+            (data.repeat(256), 1, 0, true),
+            (frame(HEADERS, END_HEADERS, &vec![0x82; 16 << 10]), 1, 0, true),
+            (frame(HEADERS, 0, &[0x82]), 1, 0, true),
+        ] {
+            let (read, counted) = (PollBytes::default(), connection());
+            let _requests: Vec<_> = (0..open).map(|_| counted.activity().begin()).collect();
+            let allowance = Allowance::new(Some(Budget::new(usize::MAX)), CancellationToken::new());
+            let mut intake = Intake::new(read.clone(), Arc::default(), allowance, None, counted.clone());
+            intake.receive(PREFACE).expect("a preface");
+            for _ in 0..polls {
+                read.0.store(0, Ordering::Relaxed);
+                intake.receive(&input).expect("valid frames");
+            }
+            assert_eq!(counted.displaced().now_or_never().is_some(), grows);
+        }
+    }
+
+    #[test]
+    fn a_connection_grows_with_frames_that_wait_over_many_polls() {
+        let (read, counted) = (PollBytes::default(), connection());
+        let allowance = Allowance::new(Some(Budget::new(usize::MAX)), CancellationToken::new());
+        let mut intake = Intake::new(read.clone(), Arc::default(), allowance, None, counted.clone());
+        intake.receive(PREFACE).expect("a preface");
+        let _unread = intake.backlog().count("x".into(), None);
+        for _ in 0..limits::CONNECTION_GROWTH_STEP_BYTES / limits::KEPT_FRAME_BYTES {
+            assert!(counted.displaced().now_or_never().is_none());
+            read.0.store(0, Ordering::Relaxed);
+            intake.receive(&frame(DATA, 0, &[0])).expect("a valid frame");
+        }
+        assert!(counted.displaced().now_or_never().is_some());
     }
 
     #[test]
@@ -370,7 +477,7 @@ pub(super) mod tests {
         let queue = Arc::<QueuedRequests>::default();
         let mut stream = limited(PREFACE, &PollBytes::default(), &queue);
         assert_eq!(stream.read(&mut [0; 99]).await.expect("read"), PREFACE.len());
-        let queued = queue.add(limits::QUEUED_REQUESTS_BYTES);
+        let queued = queue.add(limits::scaled::QUEUED_REQUESTS_BYTES.at(u64::MAX));
         let mut reader = tokio::spawn(async move { stream.read(&mut [0; 99]).await.is_ok() });
         tokio::task::yield_now().await;
         assert!((&mut reader).now_or_never().is_none());

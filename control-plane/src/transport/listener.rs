@@ -20,18 +20,16 @@ use tokio::{
     time::Instant,
 };
 use tokio_rustls::TlsAcceptor;
-use tokio_util::{io::InspectReader, sync::CancellationToken, task::TaskTracker};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tower::ServiceExt;
 use trireme_store::{FastPath, flow_control};
 
 use super::{
-    activity::Activity,
     allowance::Allowance,
     authority::Lenient,
-    backlog::Backlog,
     body::{BodySender, Budgets, Paced, PortBudgets},
     coalescing_stream::coalesce,
-    connections::{ConnectionSlots, CountedConnection, origin_of},
+    connections::{CountedConnection, PortConnections, origin_of},
     etcd::EtcdDirect,
     handover::Handover,
     heads::{CountedHead, QueuedRequests},
@@ -84,8 +82,7 @@ pub enum ListenError {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bounds {
     pub(super) connections: usize,
-    pub(super) address_connections: usize,
-    pub(super) shared_connections: usize,
+    pub(super) pool_bytes: usize,
     pub(super) handshake: Duration,
     pub(super) headers: Duration,
     pub(super) first_request: Duration,
@@ -99,8 +96,7 @@ impl Default for Bounds {
     fn default() -> Self {
         Self {
             connections: limits::CONNECTIONS_MAX,
-            address_connections: limits::ADDRESS_CONNECTIONS,
-            shared_connections: limits::SHARED_CONNECTIONS,
+            pool_bytes: limits::CONNECTION_POOL_BYTES,
             handshake: limits::TLS_HANDSHAKE_TIMEOUT,
             headers: limits::HEADER_READ_TIMEOUT,
             first_request: limits::FIRST_REQUEST_TIMEOUT,
@@ -254,14 +250,15 @@ impl BoundListener {
             shutdown: shutdown.clone(),
         });
         let room = Arc::new(Semaphore::new(self.bounds.connections));
-        let slots = ConnectionSlots::new(self.bounds.address_connections, self.bounds.shared_connections);
+        let port = PortConnections::new(self.bounds.pool_bytes);
         let connections = TaskTracker::new();
         while let Some((stream, address, permit)) = self.next_connection(&room, &shutdown).await {
-            let Some(counted) = slots.admit(address.ip()) else {
-                tracing::debug!(%address, "refused connection: its address has too many");
-                continue;
-            };
-            connections.spawn(serve_connection(shared.clone(), stream, address, counted, permit));
+            if port.is_full() {
+                // Accepting is faster than a handshake. It must not displace connections that have not run yet.
+                tokio::task::yield_now().await;
+            }
+            let counted = port.add(address.ip());
+            connections.spawn(serve_until_displaced(shared.clone(), stream, address, counted, permit));
         }
         drop(self.tcp);
         connections.close();
@@ -317,17 +314,35 @@ fn http_builder(headers: Duration, streams: u32) -> auto::Builder<TokioExecutor>
     builder
 }
 
-async fn serve_connection(
+async fn serve_until_displaced(
     shared: Arc<Shared>,
     stream: TcpStream,
     address: SocketAddr,
     counted: CountedConnection,
     _permit: OwnedSemaphorePermit,
 ) {
+    let closing = shared.shutdown.child_token();
+    tokio::select! {
+        biased;
+        () = counted.displaced() => {
+            tracing::debug!(%address, "closed connection: the port is full, and its address or user has the most");
+            // A session after a handover has a task of its own.
+            closing.cancel();
+        }
+        () = Box::pin(serve_connection(shared, stream, address, counted.clone(), closing.clone())) => {}
+    }
+}
+
+async fn serve_connection(
+    shared: Arc<Shared>,
+    stream: TcpStream,
+    address: SocketAddr,
+    counted: CountedConnection,
+    closing: CancellationToken,
+) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, %address, "cannot set TCP_NODELAY");
     }
-    let closing = shared.shutdown.child_token();
     let Some(acceptor) = &shared.acceptor else {
         // A port without TLS is on a loopback address, and never identifies its clients.
         counted.exempt();
@@ -438,7 +453,8 @@ async fn serve_requests(
     let stalled = CancellationToken::new();
     let on_stall = stalled.clone();
     let bounds = shared.bounds;
-    let activity = Activity::default();
+    let activity = counted.activity();
+    counted.begin_serving();
     let handover = Handover::new(closing.clone());
     let offered = handover.clone();
     let port = &shared.unfinished;
@@ -462,19 +478,13 @@ async fn serve_requests(
     let is_trusted = own.as_ref().is_some_and(|own| Arc::ptr_eq(own, &port.trusted));
     let allowance = (!is_trusted).then(|| Allowance::new(own.clone(), stalled.clone()));
     let unsent = allowance.clone().map(UnsentResponses::new);
-    let backlog = allowance.clone().map(Backlog::new);
     let read = PollBytes::default();
     let intake = allowance.clone().map(|allowance| {
         let sender = unidentified.as_ref().map(|(sender, _)| sender.clone());
-        Intake::new(read.clone(), Arc::clone(&queue), allowance, sender)
+        Intake::new(read.clone(), Arc::clone(&queue), allowance, sender, counted.clone())
     });
+    let backlog = intake.as_ref().map(Intake::backlog);
     let stream = LimitedStream { inner: stream, intake };
-    let reading = backlog.clone();
-    let stream = InspectReader::new(stream, move |bytes: &[u8]| {
-        if let Some(backlog) = &reading {
-            backlog.receive(bytes.len());
-        }
-    });
     let budgets = Budgets([
         Budget::new(bounds.connection_bytes),
         own.unwrap_or_else(|| Arc::clone(&port.trusted)),

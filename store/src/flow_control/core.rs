@@ -95,6 +95,13 @@ impl<W> Core<W> {
         }
     }
 
+    /// Sets the limit of a level for unread responses, in bytes.
+    pub(super) fn limit_responses(&mut self, level: PriorityLevel, bytes: u64) {
+        let size = &mut self.level_mut(level).size;
+        size.response_bytes = bytes;
+        size.response_bytes_of_flow = bytes / crate::limits::FLOW_SHARE as u64;
+    }
+
     /// Limits a number of seats to what the level has.
     pub(super) fn clamp(&self, level: PriorityLevel, seats: u32) -> u32 {
         seats.clamp(1, self.level(level).size.seats)

@@ -97,6 +97,15 @@ impl FlowControl {
         ResponseReservation::new(Arc::clone(self), id, flow)
     }
 
+    /// Sets the limits for unread responses, in bytes, in the order of [`PriorityLevel::ALL`]. Existing reservations stay.
+    pub fn limit_responses(&self, bytes: [u64; 3]) {
+        self.with_core(|core| {
+            for level in PriorityLevel::ALL {
+                core.limit_responses(level, bytes[level.index()]);
+            }
+        });
+    }
+
     /// Creates a flow that no connection has.
     fn own_flow(&self) -> Flow {
         Flow(OWN_FLOWS | self.next_answer.fetch_add(1, Ordering::Relaxed))

@@ -311,6 +311,17 @@ async fn a_task_that_goes_away_leaves_nothing_behind() {
 }
 
 #[tokio::test]
+async fn the_limit_for_responses_can_change() {
+    let flow_control = flow_control();
+    let mut reservation = flow_control.reserve_response(Flow(1));
+    for (users_bytes, fits) in [(SLICE - 1, false), (SLICE, true)] {
+        flow_control.limit_responses([0, users_bytes, 0]);
+        let reserved = reservation.reserve(PriorityLevel::Users, BULK_SLICE_BYTES);
+        assert_eq!(reserved.is_ok(), fits);
+    }
+}
+
+#[tokio::test]
 async fn an_answer_moves_from_small_to_large_and_takes_what_it_needs() {
     let flow_control = flow_control();
     let mut reservation = flow_control.reserve_response(Flow(1));

@@ -186,20 +186,19 @@ async fn more_connections_than_allowed_wait_for_room() {
 }
 
 #[tokio::test]
-async fn an_address_with_too_many_unidentified_connections_gets_no_more() {
+async fn a_new_connection_displaces_an_unidentified_one() {
     let bounds = Bounds {
-        address_connections: 1,
-        shared_connections: 0,
+        pool_bytes: crate::limits::CONNECTION_BYTES,
         handshake: PATIENCE * 10,
         ..Bounds::default()
     };
     let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
-    let (first, second) = (server.admin(), server.admin());
-    served(&first).await;
-    served(&second).await;
-    let _silent = TcpStream::connect(&server.address).await.expect("connected");
-    closed(TcpStream::connect(&server.address).await.expect("connected")).await;
-    served(&first).await;
+    let first = channel(&server.admin()).await;
+    discover(&first).await.expect("served");
+    let silent = TcpStream::connect(&server.address).await.expect("connected");
+    served(&server.admin()).await;
+    closed(silent).await;
+    discover(&first).await.expect("still served");
 }
 
 /// Sends a call whose message is these bytes, without an end.
@@ -388,6 +387,7 @@ async fn responses_behind_a_closed_window_are_limited() {
 async fn indexed_headers_and_trailers_are_limited() {
     let bounds = Bounds {
         port_bytes: 0,
+        pool_bytes: crate::limits::CONNECTION_BYTES + crate::limits::UNFINISHED_HEAD_BYTES - 1,
         ..Bounds::default()
     };
     let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;

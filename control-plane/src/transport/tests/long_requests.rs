@@ -11,7 +11,7 @@ use super::{
     attackers::{Caller, cluster, token_of},
     *,
 };
-use crate::limits::{TENANT_STREAMS_MAX, USER_VALIDITY_DEFAULT};
+use crate::limits::{USER_VALIDITY_DEFAULT, scaled::POD_STREAMS};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const POD: &str = "/api/v1/namespaces/shop/pods/busy";
@@ -115,7 +115,7 @@ async fn a_surplus_command_is_refused_before_it_runs() {
     let pod = json!({"metadata": {"name": "busy"}, "spec": spec});
     as_admin(&server, "POST /api/v1/namespaces/shop/pods", &pod).await;
     let mut idle = Vec::new();
-    for _ in 0..TENANT_STREAMS_MAX {
+    for _ in 0..POD_STREAMS.each.now() {
         idle.push(open(&server, "/portforward", SPDY, 101).await);
     }
     // The command is missing, so an attempt to run it would give 400.

@@ -31,7 +31,10 @@ use super::{Asked, RestService, answer::Pieces, logs::LogPieces, negotiate::Form
 use crate::{
     auth::{Budget, CallerBudgets, PermissionEnd, RawRequest, RequestPermit, Slot, Subresource, Verb},
     handlers::{PodOnNode, PodPorts, admit_stream, review_connection},
-    limits::{BODY_RETRY, TENANT_STREAMS_MAX, TENANT_WATCH_SOCKETS_MAX, TENANT_WEBSOCKET_BYTES, UNFINISHED_SHARES},
+    limits::{
+        BODY_RETRY,
+        scaled::{POD_STREAMS, WATCH_SOCKETS, WEBSOCKET_BYTES},
+    },
     status::ApiError,
     transport::handover::{Handover, Taken},
 };
@@ -40,20 +43,13 @@ use crate::{
 const PORT_FORWARD: &str = "portforward.k8s.io";
 
 /// Counts the connections that were taken over.
-static CONNECTIONS: LazyLock<CallerBudgets> =
-    LazyLock::new(|| CallerBudgets::new(TENANT_STREAMS_MAX, Some(UNFINISHED_SHARES * TENANT_STREAMS_MAX)));
+static CONNECTIONS: LazyLock<CallerBudgets> = LazyLock::new(|| CallerBudgets::scaled(POD_STREAMS));
 
 /// Counts the WebSockets of watches. They stay open for long, so they do not take the room of streams into pods.
-static WATCHES: LazyLock<CallerBudgets> = LazyLock::new(|| {
-    CallerBudgets::new(
-        TENANT_WATCH_SOCKETS_MAX,
-        Some(UNFINISHED_SHARES * TENANT_WATCH_SOCKETS_MAX),
-    )
-});
+static WATCHES: LazyLock<CallerBudgets> = LazyLock::new(|| CallerBudgets::scaled(WATCH_SOCKETS));
 
 /// Counts the bytes of large WebSocket messages.
-static MESSAGES: LazyLock<CallerBudgets> =
-    LazyLock::new(|| CallerBudgets::new(TENANT_WEBSOCKET_BYTES, Some(UNFINISHED_SHARES * TENANT_WEBSOCKET_BYTES)));
+static MESSAGES: LazyLock<CallerBudgets> = LazyLock::new(|| CallerBudgets::scaled(WEBSOCKET_BYTES));
 
 impl RestService {
     /// Opens a stream into a pod, and takes over the connection for it.
