@@ -127,6 +127,10 @@ async fn a_transfer_that_is_cut_again_and_again_goes_on_where_it_was_while_write
     let mut scene = Scene::set().await;
     let (stop, mut written, writing) = keep_writing(scene.cluster.store(scene.leader));
     scene.begin().await;
+    // The held connection can time out. The next one must not bring the other half.
+    scene.route.set(Rule::HoldAfter {
+        bytes: SNAPSHOT_BYTES / 64,
+    });
     // Many more entries than the log keeps unless a follower needs them.
     let enough = *written.borrow() + 500;
     written.wait_for(|written| *written >= enough).await.unwrap();
