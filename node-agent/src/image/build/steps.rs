@@ -9,14 +9,16 @@ use super::stage::{Files, Mark, Stage};
 use super::{Build, accounts::Owner, debian, pattern::Ignored, tree::Entry};
 use crate::image::layer::FileAttributes;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs::{File, Metadata};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 /// Directory of the files of a folder without a Containerfile.
 const PROGRAM_DIRECTORY: &str = "/app";
-/// Permission bits that are kept. The others depend on the settings of the machine that checked the files out.
+/// Permission bits that files of the folder keep. The others depend on the settings of the machine that checked them out.
 const MODE_MASK: u32 = 0o755;
+/// Permission bits that files of a stage or an image keep: all.
+const IMAGE_MODE_MASK: u32 = 0o7777;
 const DIRECTORY_MODE: u32 = 0o755;
 
 /// A build in progress.
@@ -225,8 +227,10 @@ impl<'a> Builder<'a> {
         let scratch = self.scratch;
         let stage = self.stage()?;
         let owner = match &copy.owner {
-            Some(owner) => stage.owner(owner, scratch)?,
-            None => Owner::default(),
+            Some(owner) => Some(stage.owner(owner, scratch)?),
+            // Only root unpacks an image with its owners.
+            None if copy.from.is_some() && nix::unistd::geteuid().is_root() => None,
+            None => Some(Owner::default()),
         };
         let target = stage.absolute(&copy.target);
         let is_directory =
@@ -243,6 +247,11 @@ impl<'a> Builder<'a> {
                 sources: &sources,
                 owner,
                 mode: copy.mode,
+                mode_mask: if copy.from.is_some() {
+                    IMAGE_MODE_MASK
+                } else {
+                    MODE_MASK
+                },
             };
             for source in &found {
                 let inside = is_directory && !source.is_directory;
@@ -304,8 +313,9 @@ impl<'a> Builder<'a> {
         stage.add_layer(self.scratch, "files of the program", |files| {
             let copier = Copier {
                 sources: &build.sources,
-                owner: Owner::default(),
+                owner: Some(Owner::default()),
                 mode: None,
+                mode_mask: MODE_MASK,
             };
             copier.write(&source, &place, files)
         })?;
@@ -362,8 +372,11 @@ fn set(stage: &mut Stage, instruction: Instruction) {
 /// Copies files into a layer.
 struct Copier<'a> {
     sources: &'a Sources,
-    owner: Owner,
+    /// Owner of all copies; with `None` each file keeps its own.
+    owner: Option<Owner>,
     mode: Option<u32>,
+    /// Permission bits that each file keeps if `mode` is `None`.
+    mode_mask: u32,
 }
 
 impl Copier<'_> {
@@ -372,7 +385,9 @@ impl Copier<'_> {
         if !source.is_directory {
             return self.write_one(&source.path, target, files);
         }
-        files.directory(target, self.attributes(self.mode.unwrap_or(DIRECTORY_MODE)))?;
+        let Owner { user, group } = self.owner.unwrap_or_default();
+        let mode = self.mode.unwrap_or(DIRECTORY_MODE);
+        files.directory(target, FileAttributes { mode, user, group })?;
         for found in self.sources.walk(&source.path)? {
             self.write_one(&found.path, &target.join(&found.below), files)?;
         }
@@ -381,9 +396,8 @@ impl Copier<'_> {
 
     fn write_one(&self, path: &Path, target: &Path, files: &mut Files<'_>) -> Result<(), Problem> {
         let metadata = std::fs::symlink_metadata(path).map_err(|error| unreadable(path, &error))?;
-        let mode = self.mode.unwrap_or(metadata.permissions().mode() & MODE_MASK);
         if metadata.is_dir() {
-            return files.directory(target, self.attributes(mode));
+            return files.directory(target, self.attributes(&metadata));
         }
         if metadata.is_symlink() {
             return files.symbolic_link(target, &std::fs::read_link(path)?);
@@ -393,14 +407,14 @@ impl Copier<'_> {
             return Ok(());
         }
         let file = File::open(path).map_err(|error| unreadable(path, &error))?;
-        files.file(target, self.attributes(mode), metadata.len(), file)
+        files.file(target, self.attributes(&metadata), metadata.len(), file)
     }
 
-    fn attributes(&self, mode: u32) -> FileAttributes {
+    fn attributes(&self, metadata: &Metadata) -> FileAttributes {
         FileAttributes {
-            mode,
-            user: self.owner.user,
-            group: self.owner.group,
+            mode: self.mode.unwrap_or(metadata.mode() & self.mode_mask),
+            user: self.owner.map_or(u64::from(metadata.uid()), |owner| owner.user),
+            group: self.owner.map_or(u64::from(metadata.gid()), |owner| owner.group),
         }
     }
 }

@@ -183,6 +183,29 @@ fn stages_and_archives_are_bases() {
 }
 
 #[test]
+fn copies_from_a_stage_keep_modes_and_owners() {
+    let text = "FROM scratch AS first\nCOPY --chown=1000:1001 --chmod=1777 data /tmp\n\
+        FROM scratch\nCOPY --from=first / /\nCOPY --from=first --chown=7:8 --chmod=640 /tmp/a /given\n";
+    let bench = Bench::new(&[("Containerfile", text), ("data/a", "a")]);
+    bench.build().unwrap();
+    let mut root = run::Root::new(bench.directory.path()).unwrap();
+    let stage = stage::Stage::of_archive(&bench.output()).unwrap();
+    root.update(&stage).unwrap();
+    let metadata = |path: &str| root.path.join(path).metadata().unwrap();
+    let mode = |path: &str| metadata(path).permissions().mode() & 0o7777;
+    assert_eq!((mode("tmp") & 0o777, mode("given")), (0o777, 0o640));
+    if is_root() {
+        use std::os::unix::fs::MetadataExt as _;
+        let owner = |path: &str| (metadata(path).uid(), metadata(path).gid());
+        assert_eq!(mode("tmp"), 0o1777);
+        assert_eq!(
+            ["tmp", "tmp/a", "given"].map(owner),
+            [(1000, 1001), (1000, 1001), (7, 8)]
+        );
+    }
+}
+
+#[test]
 fn a_folder_with_one_program_needs_no_file() {
     let bench = Bench::new(&[("data/x", "x"), (".git/config", "")]);
     std::fs::copy("/bin/cat", bench.folder().join("show")).unwrap();
