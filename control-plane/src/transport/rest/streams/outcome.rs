@@ -20,6 +20,13 @@ pub(super) fn status(outcome: &StreamOutcome) -> Status {
             status: "Failure".to_owned(),
             message: format!("Internal error occurred: {}", outcome.error),
             reason: "InternalError".to_owned(),
+            details: Some(StatusDetails {
+                causes: vec![StatusCause {
+                    message: outcome.error.clone(),
+                    ..StatusCause::default()
+                }],
+                ..StatusDetails::default()
+            }),
             code: INTERNAL_ERROR,
             ..Status::default()
         };
@@ -89,6 +96,7 @@ mod tests {
         );
         let broken = json(outcome(0, "no such program"));
         assert_eq!(broken["message"], "Internal error occurred: no such program");
+        assert_eq!(broken["details"]["causes"][0]["message"], "no such program");
     }
 
     #[test]
