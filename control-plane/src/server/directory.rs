@@ -10,6 +10,7 @@
 //! ```
 
 use std::{
+    fs::{File, TryLockError},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -20,6 +21,7 @@ use trireme_client::{
     join::join_in_place_of,
     token::{CaDigest, Token, TokenRole},
 };
+use trireme_store::limits::LOG_LOCK_WAIT;
 
 use super::{ServerConfig, Start, admin_access::update_kubeconfig};
 use crate::{
@@ -123,6 +125,12 @@ pub enum ServerDirectoryError {
         /// Configured name.
         wanted: String,
     },
+    /// Another server runs in the directory.
+    #[error("the data directory is in use: another server runs in {}; stop that one first", directory.display())]
+    InUse {
+        /// The directory.
+        directory: PathBuf,
+    },
     /// The identity file is damaged.
     #[error("{} is damaged: {reason}", path.display())]
     Identity {
@@ -143,6 +151,24 @@ pub enum ServerDirectoryError {
 }
 
 impl ServerDirectory {
+    /// Locks the data directory, then opens it like [`Self::open_or_found`]. The returned file holds the lock.
+    ///
+    /// # Errors
+    /// [`ServerDirectoryError::InUse`] if another server runs there. Nothing was written then.
+    pub(super) async fn take(
+        config: &ServerConfig,
+        api_port: u16,
+        environment: &Environment,
+    ) -> Result<(Self, Option<File>), ServerDirectoryError> {
+        let mut held = lock(&config.data_dir).await?;
+        let server_dir = Self::open_or_found(config, api_port, environment).await?;
+        if held.is_none() {
+            // A new server's directory exists only now.
+            held = lock(&config.data_dir).await?;
+        }
+        Ok((server_dir, held))
+    }
+
     /// Opens the server in the data directory. If there is none, creates a cluster or joins one, as configured.
     ///
     /// # Errors
@@ -435,6 +461,29 @@ pub(super) fn save_certificate(directory: &Path, certificate_pem: &str, key_pem:
     files::create_private_directory(&pki)?;
     files::write_private(&pki.join(KEY_FILE), key_pem.as_bytes())?;
     files::write_private(&pki.join(CERTIFICATE_FILE), certificate_pem.as_bytes())
+}
+
+/// Locks a data directory. Waits for a server that is ending, as long as the store does.
+///
+/// Returns `None` if the directory is missing, or its file system cannot lock directories. The replica has its own lock.
+async fn lock(directory: &Path) -> Result<Option<File>, ServerDirectoryError> {
+    let Ok(file) = File::open(directory) else {
+        return Ok(None);
+    };
+    match file.try_lock() {
+        Ok(()) => return Ok(Some(file)),
+        Err(TryLockError::Error(_)) => return Ok(None),
+        Err(TryLockError::WouldBlock) => {}
+    }
+    // The system call has no timeout, so a thread waits. If it gets the lock too late, it releases it.
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || drop(sender.send(file.lock().map(|()| file))));
+    match tokio::time::timeout(LOG_LOCK_WAIT, receiver).await {
+        Ok(Ok(Ok(file))) => Ok(Some(file)),
+        _ => Err(ServerDirectoryError::InUse {
+            directory: directory.to_owned(),
+        }),
+    }
 }
 
 fn pki_dir(directory: &Path) -> PathBuf {

@@ -196,7 +196,7 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     let api_listener = BoundListener::bind(config.listen).await?;
     drop(BoundListener::bind(config.peer_listen).await?);
     let etcd_listener = EtcdListen::bind(config.etcd_listen).await?;
-    let server_dir = ServerDirectory::open_or_found(&config, api_listener.address().port(), &environment).await?;
+    let (server_dir, _lock) = ServerDirectory::take(&config, api_listener.address().port(), &environment).await?;
 
     let certificates = CertificateSource::new(&server_dir.certificate_pem, &server_dir.key_pem)?;
     let authorities = Authorities::new(&server_dir.authority, server_dir.rotation.as_ref())?;

@@ -150,3 +150,27 @@ async fn an_admins_certificate_is_renewed_long_before_it_ends() {
     std::fs::remove_file(server_dir.kubeconfig_path()).expect("removed");
     assert!(!access.renew_if_due().expect("no failure"), "it stays away");
 }
+
+#[tokio::test]
+async fn a_second_server_changes_nothing_in_the_directory() {
+    let directory = tempfile::tempdir().expect("directory");
+    let (_, environment) = manual();
+    let config = config(directory.path(), "host-1", &[]);
+    let contents = || {
+        let names = [IDENTITY_FILE, "admin.kubeconfig", "pki/server.crt", "pki/server.key"];
+        names.map(|name| std::fs::read(config.data_dir.join(name)).expect("read"))
+    };
+    let first = ServerDirectory::take(&config, 6443, &environment)
+        .await
+        .expect("founded");
+    let before = contents();
+    let second = ServerDirectory::take(&config, 7443, &environment).await;
+    assert!(matches!(second, Err(ServerDirectoryError::InUse { .. })));
+    assert_eq!(contents(), before);
+
+    drop(first);
+    let (moved, _lock) = ServerDirectory::take(&config, 7443, &environment)
+        .await
+        .expect("opened");
+    assert_eq!(moved.identity.api_address, "host-1:7443");
+}
