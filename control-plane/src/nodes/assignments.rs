@@ -148,6 +148,11 @@ impl AssignmentSet {
                     set.add_for_driver(world, node, (volume, source));
                 }
             }
+            // The agent checks the owner, because it may get the claim's volume for another pod.
+            for used in storage::claims_of(pod).filter(|used| used.is_ephemeral) {
+                let claim = ObjectKey::new(key.namespace.as_str(), used.claim);
+                set.add::<PersistentVolumeClaim>(world, AssignedKind::PersistentVolumeClaim, claim);
+            }
             for driver in storage::inline_drivers(pod) {
                 set.add::<CsiDriver>(world, AssignedKind::CsiDriver, ObjectKey::new("", driver));
             }
@@ -491,6 +496,27 @@ mod tests {
         let node = json!({"metadata": {"name": "n1"}, "status": {"volumesInUse": ["kubernetes.io/csi/disks^1"]}});
         all.push(expected(AssignedKind::VolumeAttachment, "to-n1"));
         assert_eq!(names(put(Arc::new(decoded::<Node>(&node)))), all);
+    }
+
+    #[test]
+    fn a_node_gets_the_claims_of_ephemeral_volumes() {
+        let claim = decoded::<PersistentVolumeClaim>(&json!({
+            "metadata": {"name": "web-data", "namespace": "default", "uid": "claim"},
+            "spec": {},
+        }));
+        let pod = decoded::<Pod>(&json!({
+            "metadata": {"name": "web", "namespace": "default", "uid": "web"},
+            "spec": {"nodeName": "n1", "containers": [], "volumes": [
+                {"name": "data", "ephemeral": {"volumeClaimTemplate": {"spec": {}}}},
+            ]},
+        }));
+        let mut world = World::new();
+        world.apply(Mutation::Put(Arc::new(claim)), 1);
+        world.apply(Mutation::Put(Arc::new(pod)), 2);
+        let key = ObjectKey::new("default", "web-data");
+        let is_sent = |node: &str| AssignmentSet::of(&world, node).contains(AssignedKind::PersistentVolumeClaim, &key);
+        assert!(is_sent("n1"));
+        assert!(!is_sent("n2"));
     }
 
     fn decoded<K: Kind>(json: &Value) -> K {

@@ -59,7 +59,7 @@ pub(crate) struct References {
     pub(crate) volumes: BTreeMap<String, PersistentVolume>,
     /// By name.
     pub(crate) runtime_classes: BTreeMap<String, RuntimeClass>,
-    /// Claims whose volumes belong to storage drivers, by namespace and name.
+    /// Claims of ephemeral volumes, and those whose volumes belong to storage drivers, by namespace and name.
     pub(crate) claims: BTreeMap<(String, String), PersistentVolumeClaim>,
     /// By name.
     pub(crate) drivers: BTreeMap<String, CsiDriver>,

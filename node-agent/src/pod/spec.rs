@@ -352,7 +352,7 @@ fn devices(input: &Input<'_>, spec: &PodSpec, container: &Container) -> Result<V
     let devices = container.volume_devices.iter().map(|device| {
         let volume = spec.volumes.iter().find(|volume| volume.name == device.name);
         let volume = volume.ok_or_else(|| ConfigProblem(format!("volume {:?} is not defined", device.name)))?;
-        let claim = persistent::claim_name(&input.identity.name, volume);
+        let claim = persistent::usable_claim(input.references, input.identity, volume)?;
         let place =
             claim.map(|claim| persistent::place_of(input.references, &input.node.layout, input.identity, &claim));
         let Some(Place::Device(path)) = place.transpose()? else {
@@ -420,7 +420,7 @@ fn volume_path(input: &Input<'_>, volume: &Volume) -> Result<PathBuf, ConfigProb
             .published(&input.identity.uid, &volume.name, false)
             .map_err(unsafe_name);
     }
-    if let Some(claim) = persistent::claim_name(&input.identity.name, volume) {
+    if let Some(claim) = persistent::usable_claim(input.references, input.identity, volume)? {
         return match persistent::place_of(input.references, &input.node.layout, input.identity, &claim)? {
             Place::Device(_) => Err(ConfigProblem(format!(
                 "volume {:?} has volumeMode Block, but is specified in volumeMounts",

@@ -77,14 +77,14 @@ impl PodFiles {
         let volumes = &spec_of(pod).volumes;
         let own = volumes.iter().filter(|volume| is_own(volume));
         let claims = volumes.iter().filter_map(|volume| {
-            let claim = persistent::claim_name(&identity.name, volume)?;
+            let claim = persistent::usable_claim(references, identity, volume).ok()??;
             let place = persistent::place_of(references, layout, identity, &claim).ok()?;
             let has_files = !matches!(place, Place::Device(_));
             has_files.then(|| (volume.name.clone(), claim, place.path().to_owned()))
         });
         let writable = volumes.iter().filter(|volume| !persistent::is_read_only(volume));
         let local_claims = writable.filter_map(|volume| {
-            let claim = persistent::claim_name(&identity.name, volume)?;
+            let claim = persistent::usable_claim(references, identity, volume).ok()??;
             let Ok(Place::Own(place)) = persistent::place_of(references, layout, identity, &claim) else {
                 return None;
             };

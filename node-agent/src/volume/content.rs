@@ -120,12 +120,12 @@ pub(super) fn of(
         let place = place.map_err(|error| ConfigProblem(error.to_string()))?;
         return Ok(Content::Persistent(Place::Driver(place)));
     }
-    if let Some(claim) = persistent::claim_name(&pod.name, volume) {
-        let identity = PodIdentity {
-            namespace: pod.namespace,
-            name: pod.name,
-            uid: pod.uid,
-        };
+    let identity = PodIdentity {
+        namespace: pod.namespace,
+        name: pod.name,
+        uid: pod.uid,
+    };
+    if let Some(claim) = persistent::usable_claim(context.references, &identity, volume)? {
         let place = persistent::place_of(context.references, &context.node.layout, &identity, &claim);
         return place.map(Content::Persistent);
     }

@@ -42,7 +42,8 @@ impl Place {
     }
 }
 
-/// Returns the name of the claim that a volume of a pod uses; `None` for volumes of other types.
+/// Returns the name of the claim that a volume of a pod refers to; `None` for volumes of other types.
+/// [`usable_claim`] also checks that the pod may use it.
 pub(crate) fn claim_name(pod: &str, volume: &Volume) -> Option<String> {
     let source = volume.volume_source.as_ref()?;
     match (&source.persistent_volume_claim, &source.ephemeral) {
@@ -50,6 +51,33 @@ pub(crate) fn claim_name(pod: &str, volume: &Volume) -> Option<String> {
         (None, Some(_)) => Some(format!("{pod}-{}", volume.name)),
         (None, None) => None,
     }
+}
+
+/// Returns the name of the claim that a volume of a pod uses; `None` for volumes of other types. Fails if the volume is
+/// ephemeral and the pod is not the claim's controller. The node can have that claim's volume for another pod.
+pub(crate) fn usable_claim(
+    references: &References,
+    pod: &PodIdentity,
+    volume: &Volume,
+) -> Result<Option<String>, ConfigProblem> {
+    let Some(name) = claim_name(&pod.name, volume) else {
+        return Ok(None);
+    };
+    let source = volume.volume_source.as_ref();
+    let is_ephemeral = source.is_some_and(|source| source.ephemeral.is_some());
+    // Servers of an earlier version send only the claims of storage drivers, so a missing claim is no reason to refuse.
+    let claim = references.claims.get(&(pod.namespace.clone(), name.clone()));
+    let is_foreign = claim.is_some_and(|claim| {
+        let mut owners = claim.metadata.iter().flat_map(|meta| &meta.owner_references);
+        !owners.any(|owner| owner.controller == Some(true) && owner.uid == pod.uid)
+    });
+    if is_ephemeral && is_foreign {
+        return Err(ConfigProblem(format!(
+            "PVC {0}/{name} was not created for pod {0}/{1} (pod is not owner)",
+            pod.namespace, pod.name
+        )));
+    }
+    Ok(Some(name))
 }
 
 /// Returns true if the pod may not write to the volume.
@@ -160,8 +188,11 @@ mod tests {
     use crate::volume::OPEN_DIRECTORY_MODE;
     use std::fs::Permissions;
     use std::os::unix::fs::PermissionsExt as _;
-    use trireme_proto::api::core::v1::{LocalVolumeSource, ObjectReference, PersistentVolumeSpec};
-    use trireme_proto::api::meta::v1::ObjectMeta;
+    use trireme_proto::api::core::v1::{
+        LocalVolumeSource, ObjectReference, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource,
+        PersistentVolumeSpec, VolumeSource,
+    };
+    use trireme_proto::api::meta::v1::{ObjectMeta, OwnerReference};
 
     fn mk_volume(name: &str, claim: &str, source: PersistentVolumeSource) -> PersistentVolume {
         PersistentVolume {
@@ -236,6 +267,58 @@ mod tests {
             place_of(&references, &layout, &elsewhere, "own").is_err(),
             "another namespace"
         );
+    }
+
+    #[test]
+    fn an_ephemeral_volume_needs_a_claim_that_the_pod_controls() {
+        let pod = PodIdentity {
+            namespace: "default".to_owned(),
+            name: "web".to_owned(),
+            uid: "own".to_owned(),
+        };
+        let volume = |source: VolumeSource| Volume {
+            name: "data".to_owned(),
+            volume_source: Some(source),
+        };
+        let ephemeral = volume(VolumeSource {
+            ephemeral: Some(Box::default()),
+            ..VolumeSource::default()
+        });
+        let named = volume(VolumeSource {
+            persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
+                claim_name: "web-data".to_owned(),
+                read_only: false,
+            }),
+            ..VolumeSource::default()
+        });
+        let usable = Ok(Some("web-data".to_owned()));
+        let message = "PVC default/web-data was not created for pod default/web (pod is not owner)";
+        let refused = Err(ConfigProblem(message.to_owned()));
+        let mut references = References::default();
+        assert_eq!(usable_claim(&references, &pod, &ephemeral), usable, "no claim was sent");
+        for (owner, expected) in [
+            (Some(("own", true)), &usable),
+            (Some(("own", false)), &refused),
+            (Some(("other", true)), &refused),
+            (None, &refused),
+        ] {
+            let reference = owner.map(|(uid, is_controller)| OwnerReference {
+                uid: uid.to_owned(),
+                controller: Some(is_controller),
+                ..OwnerReference::default()
+            });
+            let claim = PersistentVolumeClaim {
+                metadata: Some(ObjectMeta {
+                    owner_references: reference.into_iter().collect(),
+                    ..ObjectMeta::default()
+                }),
+                ..PersistentVolumeClaim::default()
+            };
+            let key = ("default".to_owned(), "web-data".to_owned());
+            references.claims.insert(key, claim);
+            assert_eq!(&usable_claim(&references, &pod, &ephemeral), expected, "{owner:?}");
+            assert_eq!(usable_claim(&references, &pod, &named), usable, "{owner:?}");
+        }
     }
 
     #[test]

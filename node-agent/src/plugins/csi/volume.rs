@@ -48,14 +48,14 @@ pub(crate) struct DriverVolume {
     pub(super) claim: Option<(String, String)>,
 }
 
-/// Returns the volumes of storage drivers that a pod uses. Claims without a volume are left out.
+/// Returns the volumes of storage drivers that a pod uses. Claims without a volume, and those that it may not use, are left out.
 pub(crate) fn of_pod(pod: &Pod, identity: &PodIdentity, references: &References) -> Vec<DriverVolume> {
     let volumes = spec_of(pod).volumes.iter();
     let found = volumes.filter_map(|volume| {
         if let Some(source) = volume.volume_source.as_ref().and_then(|source| source.csi.as_ref()) {
             return Some(inline(&volume.name, source, identity));
         }
-        let claim = persistent::claim_name(&identity.name, volume)?;
+        let claim = persistent::usable_claim(references, identity, volume).ok()??;
         let bound = persistent::bound_volume(references, &identity.namespace, &claim)?;
         let source = bound.spec.as_ref()?.persistent_volume_source.as_ref()?.csi.as_ref()?;
         let is_read_only = persistent::is_read_only(volume);
