@@ -504,8 +504,11 @@ pub const CONNECTION_GROWTH_STEP_BYTES: usize = 64 << 10;
 /// Memory that the HTTP/2 library keeps for each stream that a connection once had at the same time, in bytes.
 pub const KEPT_STREAM_BYTES: usize = 1 << 10;
 
-/// Memory that it keeps for each frame of data that once waited at the same time, in bytes.
-pub const KEPT_FRAME_BYTES: usize = 256;
+/// Memory that it keeps for each frame of data that once waited at the same time, in bytes. Its list of frames grows by doubling.
+pub const KEPT_FRAME_BYTES: usize = 512;
+
+/// Maximum number of data frames that a connection may receive while one of them waits for its handler.
+pub const WAITING_FRAMES_MAX: usize = 16_384;
 
 /// Memory that its Huffman decoder keeps, in bytes for each byte of the connection's largest header block.
 pub const KEPT_BYTES_A_BLOCK_BYTE: usize = 4;
@@ -519,8 +522,17 @@ pub const STRANGERS_POOL_SHARE: usize = 4;
 /// Maximum number of a holder's oldest connections among which one is chosen to be displaced.
 pub const DISPLACEMENT_CANDIDATES_MAX: usize = 64;
 
-/// Maximum number of connections of a node outside the pool. Each log and each stream into a pod needs one.
-pub const NODE_CONNECTIONS: usize = 2_048;
+/// Connections of nodes are not displaced while they have at most this fraction (1/n) of the pool.
+pub const NODES_POOL_SHARE: usize = 2;
+
+/// The port of etcd's API has this fraction (1/n) of the pool of the API port. Its honest clients leave it after their handshake.
+pub const ETCD_POOL_SHARE: usize = 4;
+
+/// Maximum number of connections of all nodes outside the pool.
+pub const NODE_CONNECTIONS: usize = 7_000;
+
+/// Growth up to which a node's connection stays outside the pool, in bytes.
+pub const NODE_CONNECTION_GROWTH_BYTES: usize = 256 << 10;
 
 // Strangers and users cannot fill the port, however many addresses they have.
 const _: () = assert!(CONNECTION_POOL_BYTES / CONNECTION_BYTES + NODE_CONNECTIONS < CONNECTIONS_MAX);

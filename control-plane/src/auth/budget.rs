@@ -1,9 +1,10 @@
 //! Counts what callers hold on this server, so that one caller cannot use up a limit for all (invariant I9).
 
 use std::{
+    collections::BTreeMap,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, RandomState},
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError, Weak,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -47,7 +48,35 @@ pub(crate) struct Budget {
     held: AtomicUsize,
     most: Scaled,
     /// The limit of which this one is a part.
-    whole: Option<Arc<Self>>,
+    whole: Option<Arc<Whole>>,
+}
+
+/// Counter of all callers together.
+#[derive(Debug)]
+struct Whole {
+    held: AtomicUsize,
+    shares: Shares,
+}
+
+impl Whole {
+    /// Counts `units` for a caller that then has `of_caller`. Only a small caller can use the reserve.
+    fn take(&self, units: usize, of_caller: usize) -> bool {
+        let mut most = self.shares.together.now();
+        if of_caller <= self.shares.small {
+            most = most.saturating_add(self.shares.reserve.now());
+        }
+        add_within(&self.held, units, most).is_some()
+    }
+}
+
+/// Adds `units` to a counter and returns the sum, unless that exceeds `most`.
+fn add_within(held: &AtomicUsize, units: usize, most: usize) -> Option<usize> {
+    let before = held.fetch_add(units, Ordering::Relaxed);
+    let sum = before.checked_add(units).filter(|sum| *sum <= most);
+    if sum.is_none() {
+        held.fetch_sub(units, Ordering::Relaxed);
+    }
+    sum
 }
 
 /// Units of a [`Budget`]. Dropping it returns them.
@@ -62,16 +91,17 @@ impl Budget {
         Self::part_of(None, Scaled::fixed(most))
     }
 
-    fn part_of(whole: Option<Arc<Self>>, most: Scaled) -> Arc<Self> {
+    fn part_of(whole: Option<Arc<Whole>>, most: Scaled) -> Arc<Self> {
         let held = AtomicUsize::new(0);
         Arc::new(Self { held, most, whole })
     }
 
     /// Counts `units`, or returns false if they do not fit.
     pub(crate) fn take(&self, units: usize) -> bool {
-        let before = self.held.fetch_add(units, Ordering::Relaxed);
-        let fits = before.checked_add(units).is_some_and(|held| held <= self.most.now())
-            && self.whole.as_ref().is_none_or(|whole| whole.take(units));
+        let Some(held) = add_within(&self.held, units, self.most.now()) else {
+            return false;
+        };
+        let fits = self.whole.as_ref().is_none_or(|whole| whole.take(units, held));
         if !fits {
             self.held.fetch_sub(units, Ordering::Relaxed);
         }
@@ -81,7 +111,7 @@ impl Budget {
     pub(crate) fn give_back(&self, units: usize) {
         self.held.fetch_sub(units, Ordering::Relaxed);
         if let Some(whole) = &self.whole {
-            whole.give_back(units);
+            whole.held.fetch_sub(units, Ordering::Relaxed);
         }
     }
 
@@ -100,8 +130,9 @@ impl Budget {
 
     /// Counts one unit even if it does not fit.
     pub(crate) fn forced_slot(self: &Arc<Self>) -> Slot {
-        for budget in std::iter::successors(Some(self), |budget| budget.whole.as_ref()) {
-            budget.held.fetch_add(1, Ordering::Relaxed);
+        self.held.fetch_add(1, Ordering::Relaxed);
+        if let Some(whole) = &self.whole {
+            whole.held.fetch_add(1, Ordering::Relaxed);
         }
         Slot {
             budget: Arc::clone(self),
@@ -132,36 +163,67 @@ impl Drop for Slot {
     }
 }
 
-/// Gives each caller a [`Budget`]. Its size is fixed, so some callers share one by chance.
+/// Gives each caller a [`Budget`].
 #[derive(Debug)]
 pub(crate) struct CallerBudgets {
-    parts: Vec<Arc<Budget>>,
+    each: Scaled,
+    /// Without it, callers share [`CALLER_COUNTERS`] budgets by chance, which limits their sum.
+    whole: Option<Arc<Whole>>,
+    parts: Mutex<Parts>,
     /// Keeps a caller from choosing the part of another one.
     hasher: RandomState,
+}
+
+/// Budgets that are in use, by the hash of their caller.
+#[derive(Debug, Default)]
+struct Parts {
+    budgets: BTreeMap<u64, Weak<Budget>>,
+    /// Number of entries at which the unused ones are removed.
+    sweep_at: usize,
 }
 
 impl CallerBudgets {
     /// Lets each caller hold `each` units, and all together `together`.
     pub(crate) fn new(each: usize, together: Option<usize>) -> Self {
-        Self::within(together.map(Budget::new).as_ref(), Scaled::fixed(each))
+        let shares = together.map(|together| Shares::fixed(each, Scaled::fixed(together)));
+        Self::within(shares, Scaled::fixed(each))
     }
 
     /// Creates budgets that follow the server's memory limit.
     pub(crate) fn scaled(shares: Shares) -> Self {
-        Self::within(Some(&Budget::part_of(None, shares.together)), shares.each)
+        Self::within(Some(shares), shares.each)
     }
 
-    fn within(whole: Option<&Arc<Budget>>, each: Scaled) -> Self {
-        let part = |_| Budget::part_of(whole.cloned(), each);
+    fn within(shares: Option<Shares>, each: Scaled) -> Self {
+        let whole = shares.map(|shares| {
+            let held = AtomicUsize::new(0);
+            Arc::new(Whole { held, shares })
+        });
         Self {
-            parts: (0..CALLER_COUNTERS).map(part).collect(),
+            each,
+            whole,
+            parts: Mutex::default(),
             hasher: RandomState::new(),
         }
     }
 
+    /// Returns the budget of a caller. Keep it for as long as it counts anything; a [`Slot`] does so.
     pub(crate) fn of(&self, caller: impl Hash) -> Arc<Budget> {
-        let hash = self.hasher.hash_one(caller) as usize;
-        Arc::clone(&self.parts[hash % self.parts.len()])
+        let mut key = self.hasher.hash_one(caller);
+        if self.whole.is_none() {
+            key %= CALLER_COUNTERS as u64;
+        }
+        let mut parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(budget) = parts.budgets.get(&key).and_then(Weak::upgrade) {
+            return budget;
+        }
+        if parts.budgets.len() >= parts.sweep_at {
+            parts.budgets.retain(|_, budget| budget.strong_count() > 0);
+            parts.sweep_at = CALLER_COUNTERS.max(2 * parts.budgets.len());
+        }
+        let budget = Budget::part_of(self.whole.clone(), self.each);
+        parts.budgets.insert(key, Arc::downgrade(&budget));
+        budget
     }
 
     /// Returns the budget of a caller's tenant. Administrators and servers have no limit.
@@ -215,9 +277,33 @@ mod tests {
     }
 
     #[test]
+    fn a_full_whole_refuses_only_large_callers() {
+        let mut shares = Shares::fixed(10, Scaled::fixed(10)).reserving(2, 0);
+        shares.reserve = Scaled::fixed(3);
+        let budgets = CallerBudgets::scaled(shares);
+        let _large = budgets.of("a").slot_of(10).expect("there is room");
+        let _small = budgets.of("b").slot_of(2).expect("the reserve has room");
+        assert!(budgets.of("b").slot().is_none());
+        assert!(budgets.of("c").slot_of(2).is_none());
+        assert!(budgets.of("c").slot().is_some());
+    }
+
+    #[test]
+    fn callers_within_a_whole_count_exactly_and_are_forgotten() {
+        let budgets = CallerBudgets::new(1, Some(usize::MAX));
+        let callers = 4 * CALLER_COUNTERS;
+        let held: Vec<_> = (0..callers).filter_map(|caller| budgets.of(caller).slot()).collect();
+        assert_eq!(held.len(), callers);
+        assert!((0..callers).all(|caller| budgets.of(caller).slot().is_none()));
+        drop(held);
+        assert!((callers..4 * callers).all(|caller| budgets.of(caller).slot().is_some()));
+        assert!(budgets.parts.lock().expect("not poisoned").budgets.len() <= CALLER_COUNTERS);
+    }
+
+    #[test]
     fn a_caller_has_its_own_limit_within_the_whole() {
         let budgets = CallerBudgets::new(2, Some(3));
-        let (first, second) = (&budgets.parts[0], &budgets.parts[1]);
+        let (first, second) = (budgets.of("a"), budgets.of("b"));
         assert!(first.take(2));
         assert!(first.slot().is_none());
         let last = second.slot().expect("there is room");

@@ -1,47 +1,58 @@
 //! Limits on requests in progress that depend on the server's memory limit (invariant I9).
 //!
 //! A server with [`AMPLE_MEMORY_MIB`] has the full limits. Below that they fall with the square of the memory, because a small server
-//! needs a larger part of it for itself. Each has a floor that holds the largest request. Together they take at most half of 512 MiB
-//! or of 1 GiB.
+//! needs a larger part of it for itself. Each has a floor that holds the largest request. Together they take at most 70 % of 512 MiB
+//! or of 1 GiB. The number of nodes and the reserves for small callers are proportional to the memory.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::{NODE_CONNECTIONS, PORT_UNFINISHED_BYTES, UNFINISHED_SHARES};
+use super::{NODE_CONNECTIONS, PORT_UNFINISHED_BYTES, STREAM_WINDOW_BYTES, UNFINISHED_SHARES};
 
 /// Memory limit from which on a server has the full limits, in MiB.
 const AMPLE_MEMORY_MIB: u64 = 4 << 10;
 
+/// Memory of a server that each registered node needs, in MiB.
+pub(crate) const NODE_MEMORY_MIB: u64 = 4;
+
+/// Number of nodes that can register on a server with up to [`AMPLE_MEMORY_MIB`].
+const NODES: Scaled = Scaled::linear((AMPLE_MEMORY_MIB / NODE_MEMORY_MIB) as usize);
+
 /// Unfinished messages of users, in bytes.
 pub(crate) const USERS_UNFINISHED_BYTES: Shares =
-    Shares::new(PORT_UNFINISHED_BYTES / UNFINISHED_SHARES, 6 << 20, 18 << 20);
+    Shares::new(PORT_UNFINISHED_BYTES / UNFINISHED_SHARES, 6 << 20, 18 << 20).reserving(128 << 10, 256);
 
-/// Unfinished messages of nodes, in bytes.
+/// Unfinished messages of nodes, in bytes. The reserve has room for [`NODES`].
 pub(crate) const NODES_UNFINISHED_BYTES: Shares =
-    Shares::new(PORT_UNFINISHED_BYTES / UNFINISHED_SHARES, 10 << 20, 24 << 20);
+    Shares::new(PORT_UNFINISHED_BYTES / UNFINISHED_SHARES, 10 << 20, 24 << 20).reserving(256 << 10, NODES.full);
 
 /// Unfinished messages without credentials, after the first one of each address, in bytes.
 pub(crate) const STRANGERS_UNFINISHED_BYTES: Shares = Shares::new(16 << 20, 2 << 20, 8 << 20);
 
-/// Estimated memory of the open watches of users, in bytes.
-pub(crate) const OPEN_WATCHES_BYTES: Shares = Shares::new(512 << 20, 8 << 20, 24 << 20).growing();
+/// Estimated memory of the open watches of users and nodes, in bytes.
+pub(crate) const OPEN_WATCHES_BYTES: Shares = Shares::new(512 << 20, 8 << 20, 24 << 20)
+    .growing()
+    .reserving(128 << 10, 256);
 
-/// Unsent data of users' watches that other watches do not share, in bytes. A watch whose next event does not fit ends.
-pub(crate) const UNREAD_WATCHES_BYTES: Shares = Shares::new(256 << 20, 10 << 20, 24 << 20).growing();
+/// Unsent data of these watches that other watches do not share, in bytes. A watch whose next event does not fit ends.
+pub(crate) const UNREAD_WATCHES_BYTES: Shares = Shares::new(256 << 20, 10 << 20, 24 << 20)
+    .growing()
+    .reserving(64 << 10, 256);
 
 /// Large WebSocket messages, in bytes.
-pub(crate) const WEBSOCKET_BYTES: Shares = Shares::new(64 << 20, 17 << 20, 17 << 20);
+pub(crate) const WEBSOCKET_BYTES: Shares = Shares::new(64 << 20, 17 << 20, 17 << 20).reserving(256 << 10, 128);
 
 /// Number of logs and streams into pods; the same for their WebSocket and SPDY connections.
-pub(crate) const POD_STREAMS: Shares = Shares::new(256, 16, 24);
+pub(crate) const POD_STREAMS: Shares = Shares::new(256, 64, 72).reserving(2, 64);
+
+/// Flow control window of a node's HTTP/2 stream, in bytes. Each unread log and stream into a pod holds that much.
+pub(crate) const NODE_WINDOW_BYTES: Scaled = Scaled::new(STREAM_WINDOW_BYTES as usize, 256 << 10);
 
 /// Number of watches over WebSockets.
-pub(crate) const WATCH_SOCKETS: Shares = Shares::new(512, 32, 96);
+pub(crate) const WATCH_SOCKETS: Shares = Shares::new(512, 32, 96).reserving(4, 64);
 
-/// Number of connections of nodes outside the pool of strangers and users.
-pub(crate) const NODES_CONNECTIONS: Shares = Shares {
-    each: Scaled::new(NODE_CONNECTIONS, 128),
-    together: Scaled::fixed(usize::MAX),
-};
+/// Number of connections of nodes outside the pool. An agent has one for its session, and a stale one after a restart. The sum has a
+/// limit of its own, because a node has a certificate before it registers.
+pub(crate) const NODES_CONNECTIONS: Shares = Shares::fixed(2, NODES.at_most(NODE_CONNECTIONS));
 
 /// The connections of strangers and users have at most this fraction (1/n) of the memory limit, besides the other limits.
 const CONNECTION_POOL_MEMORY_SHARE: u64 = 4;
@@ -70,6 +81,18 @@ pub(crate) fn follow_memory_limit(limit_bytes: u64) {
     MEMORY_LIMIT_BYTES.store(limit_bytes, Ordering::Relaxed);
 }
 
+/// Returns the number of nodes that can register, or `None` if the memory limit is not known.
+pub(crate) fn nodes_max() -> Option<usize> {
+    let limit_bytes = MEMORY_LIMIT_BYTES.load(Ordering::Relaxed);
+    (limit_bytes < u64::MAX).then(|| nodes_max_at(limit_bytes))
+}
+
+/// Beyond [`AMPLE_MEMORY_MIB`] the number grows with the square of the memory, because the other limits for nodes do not grow.
+fn nodes_max_at(limit_bytes: u64) -> usize {
+    let squared = Scaled { exponent: 2, ..NODES };
+    NODES.at(limit_bytes).max(squared.at(limit_bytes))
+}
+
 /// Returns the memory that the connections of strangers and users may keep on one port, in bytes.
 pub(crate) fn connection_pool_bytes() -> usize {
     connection_pool_bytes_at(MEMORY_LIMIT_BYTES.load(Ordering::Relaxed))
@@ -87,6 +110,8 @@ pub(crate) struct Scaled {
     floor: usize,
     /// Takes precedence over `floor`.
     ceiling: usize,
+    /// The value follows this power of the memory limit.
+    exponent: u32,
 }
 
 impl Scaled {
@@ -95,6 +120,17 @@ impl Scaled {
             full,
             floor,
             ceiling: full,
+            exponent: 2,
+        }
+    }
+
+    /// Returns a limit that is proportional to the memory limit.
+    const fn linear(full: usize) -> Self {
+        Self {
+            full,
+            floor: 0,
+            ceiling: usize::MAX,
+            exponent: 1,
         }
     }
 
@@ -110,15 +146,17 @@ impl Scaled {
 
     /// Returns the value on a server with this memory limit.
     pub(crate) fn at(self, limit_bytes: u64) -> usize {
-        let square = |mib: u64| u128::from(mib).pow(2);
-        let scaled = square(limit_bytes >> 20).saturating_mul(self.full as u128) / square(AMPLE_MEMORY_MIB);
+        let power = |mib: u64| u128::from(mib).pow(self.exponent);
+        let scaled = power(limit_bytes >> 20).saturating_mul(self.full as u128) / power(AMPLE_MEMORY_MIB);
         let scaled = usize::try_from(scaled).unwrap_or(usize::MAX);
         scaled.max(self.floor).min(self.ceiling)
     }
 
-    fn at_most(self, most: usize) -> Self {
-        let ceiling = self.ceiling.min(most);
-        Self { ceiling, ..self }
+    const fn at_most(mut self, most: usize) -> Self {
+        if most < self.ceiling {
+            self.ceiling = most;
+        }
+        self
     }
 }
 
@@ -127,6 +165,10 @@ impl Scaled {
 pub(crate) struct Shares {
     pub(crate) each: Scaled,
     pub(crate) together: Scaled,
+    /// A caller is small while it holds at most this much.
+    pub(crate) small: usize,
+    /// Room beyond `together` that only small callers can use.
+    pub(crate) reserve: Scaled,
 }
 
 impl Shares {
@@ -135,7 +177,26 @@ impl Shares {
         Self {
             each: Scaled::new(each_full, each_floor),
             together: Scaled::new(UNFINISHED_SHARES * each_full, together_floor),
+            small: 0,
+            reserve: Scaled::fixed(0),
         }
+    }
+
+    /// Returns limits without a reserve, in which that of one caller is the same on each server.
+    pub(crate) const fn fixed(each: usize, together: Scaled) -> Self {
+        Self {
+            each: Scaled::fixed(each),
+            together,
+            small: 0,
+            reserve: Scaled::fixed(0),
+        }
+    }
+
+    /// Adds a reserve for callers that hold at most `small`. It has room for `callers` of them at [`AMPLE_MEMORY_MIB`].
+    pub(crate) const fn reserving(mut self, small: usize, callers: usize) -> Self {
+        self.small = small;
+        self.reserve = Scaled::linear(small * callers);
+        self
     }
 
     /// Lets the limit of all together go on growing beyond [`AMPLE_MEMORY_MIB`]. A large cluster has many callers that need much.
@@ -149,6 +210,8 @@ impl Shares {
         Self {
             each: self.each.at_most(most / UNFINISHED_SHARES),
             together: self.together.at_most(most),
+            small: self.small.min(most / UNFINISHED_SHARES / UNFINISHED_SHARES),
+            reserve: self.reserve.at_most(most),
         }
     }
 }
@@ -173,9 +236,25 @@ mod tests {
     }
 
     #[test]
-    fn all_limits_together_leave_half_of_a_small_server() {
+    fn each_gibibyte_has_room_for_256_nodes() {
+        let at = |limit: Scaled| [512, 1_024, 20_480, 65_536].map(|mib| limit.at(mib * MIB));
+        let nodes = [512, 1_024, 4_096, 20_480].map(|mib| nodes_max_at(mib * MIB));
+        assert_eq!(nodes, [128, 256, 1_024, 25_600]);
+        assert_eq!(at(NODES_CONNECTIONS.together), [128, 256, 5_120, NODE_CONNECTIONS]);
+    }
+
+    #[test]
+    fn the_connections_of_nodes_for_all_streams_fit_into_their_share() {
+        for memory in [512 * MIB, 1_024 * MIB, 2_048 * MIB] {
+            let streams = POD_STREAMS.together.at(memory) + POD_STREAMS.reserve.at(memory);
+            assert!(streams * limits::CONNECTION_BYTES <= connection_pool_bytes_at(memory) / limits::NODES_POOL_SHARE);
+        }
+    }
+
+    #[test]
+    fn all_limits_together_fit_into_a_small_server() {
         // The window of the node's connection, the frames in both directions, and the send buffer.
-        let stream_bytes = limits::STREAM_WINDOW_BYTES as usize
+        let stream_bytes = NODE_WINDOW_BYTES.at(1_024 * MIB)
             + 2 * limits::STREAM_FRAMES_IN_FLIGHT * limits::STREAM_PIECE_MAX_BYTES
             + limits::SEND_BUFFER_BYTES;
         let shared = [
@@ -187,11 +266,12 @@ mod tests {
             WEBSOCKET_BYTES,
         ];
         for memory in [512 * MIB, 1_024 * MIB] {
-            let bytes = shared.iter().map(|shares| shares.together.at(memory)).sum::<usize>()
+            let all = |shares: &Shares| shares.together.at(memory) + shares.reserve.at(memory);
+            let bytes = shared.iter().map(all).sum::<usize>()
                 + RESPONSE_BYTES.iter().map(|limit| limit.at(memory)).sum::<usize>()
                 + 2 * QUEUED_REQUESTS_BYTES.at(memory)
-                + stream_bytes * POD_STREAMS.together.at(memory);
-            assert!(bytes as u64 <= memory / 2, "{bytes} of {memory}");
+                + stream_bytes * all(&POD_STREAMS);
+            assert!(bytes as u64 <= memory / 10 * 7, "{bytes} of {memory}");
         }
     }
 

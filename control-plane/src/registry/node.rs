@@ -8,6 +8,7 @@ use trireme_logic::{
     },
     field_error::FieldErrors,
     kind::{Kind, metadata_of},
+    kinds,
     node_registration::{belongs_to, csi_node, describe_drivers, may_join, refresh, registered, runs_elsewhere},
     object::{Object, ObjectKey},
 };
@@ -19,7 +20,7 @@ use trireme_proto::{
     },
     v1::ExpandedClaim,
 };
-use trireme_store::kv::Consistency;
+use trireme_store::kv::{Consistency, KeyRange, RangeRequest};
 
 use super::{
     Registry, Stored, change::Attempts, growth::require_size_of_node_object, pod_ranges::require_narrow_pod_ranges,
@@ -32,7 +33,7 @@ use crate::{
         owners::{own_by_registry, own_changed},
     },
     auth::{Identity, Permit, Subresource},
-    limits::STATUS_MESSAGE_CUT_BYTES,
+    limits::{STATUS_MESSAGE_CUT_BYTES, scaled},
     status::{ApiError, Reason},
 };
 
@@ -279,9 +280,33 @@ impl Registry {
         }
         require_size_of_node_object(&node)?;
         require_narrow_pod_ranges(&node)?;
+        if let Some(most) = scaled::nodes_max() {
+            self.require_room_for_node(most).await?;
+        }
         // The name was checked above.
         let permit = Permit::system("node-registration", None);
         self.create(&permit, Decoded::internal(Box::new(node)), false).await
+    }
+
+    /// Refuses a new node if `most` nodes exist. Nodes that register at the same time can exceed the limit.
+    pub(super) async fn require_room_for_node(&self, most: usize) -> Result<(), ApiError> {
+        let request = RangeRequest {
+            count_only: true,
+            ..RangeRequest::latest(KeyRange::prefix(kinds::namespace_prefix(
+                ops_of("", "nodes").info(),
+                "",
+            )))
+        };
+        let applied = Consistency::AtLeast(self.kv.applied_revision());
+        let count = self.bounded_range(request, applied).await?.count.unwrap_or(0);
+        if count < most as u64 {
+            return Ok(());
+        }
+        Err(ApiError::forbidden(format!(
+            "the cluster has {count} nodes, and this server has memory for {most}; delete unused nodes, or give each server \
+             {} MiB of memory for each node",
+            scaled::NODE_MEMORY_MIB
+        )))
     }
 
     async fn refresh_node(&self, permit: &Permit, name: &str, node: &Node) -> Result<Stored, ApiError> {

@@ -24,6 +24,7 @@ use crate::{
 
 /// Counts the watches of each tenant that start, or whose data is not sent yet.
 pub(super) struct UnreadWatches {
+    /// `open` limits the sum.
     unread: CallerBudgets,
     /// Estimated memory of all open watches.
     open: CallerBudgets,
@@ -47,7 +48,7 @@ struct CountedWatch {
 impl Default for UnreadWatches {
     fn default() -> Self {
         Self {
-            unread: CallerBudgets::new(UNREAD_WATCHES_MAX, None),
+            unread: CallerBudgets::new(UNREAD_WATCHES_MAX, Some(usize::MAX)),
             open: CallerBudgets::scaled(OPEN_WATCHES_BYTES),
             unshared: CallerBudgets::scaled(UNREAD_WATCHES_BYTES),
         }
@@ -79,16 +80,17 @@ impl UnreadWatches {
 }
 
 impl Registry {
-    /// Lets a caller start a watch. Only users have a limit.
+    /// Lets a caller start a watch. Administrators and servers have no limit.
     ///
     /// # Errors
     /// `TooManyRequests`.
     pub(crate) fn watch_ticket(&self, identity: &Identity, selection: &Selection) -> Result<WatchTicket, ApiError> {
-        if identity.role() == Role::User {
-            let selectors = format!("{}{}", selection.labels(), selection.fields());
-            self.unread_watches.ticket(identity.user(), selectors.len())
-        } else {
-            Ok(WatchTicket(None))
+        match identity.role() {
+            Role::Admin | Role::Server | Role::System => Ok(WatchTicket(None)),
+            Role::Node | Role::User | Role::Anonymous => {
+                let selectors = format!("{}{}", selection.labels(), selection.fields());
+                self.unread_watches.ticket(identity.user(), selectors.len())
+            }
         }
     }
 }

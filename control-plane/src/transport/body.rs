@@ -39,7 +39,7 @@ const PREFIX_BYTES: usize = 5;
 /// Limits of one port, by the role of the caller.
 #[derive(Debug)]
 pub(super) struct PortBudgets {
-    /// Limit of servers and administrators, and of all clients of other ports than the API port.
+    /// Limit of servers and administrators, and of all clients of a port without TLS.
     pub(super) trusted: Arc<Budget>,
     nodes: CallerBudgets,
     users: CallerBudgets,
@@ -493,7 +493,6 @@ mod tests {
         let user = port.users.of("ann");
         assert!(user.take(part));
         assert!(!user.take(1));
-        // Some of these users share a counter.
         let others = (0..1_000).filter(|number| port.users.of(number).take(part));
         assert_eq!(others.count(), limits::UNFINISHED_SHARES - 1);
         for subject in [Subject::Admin, Subject::Node("n1".into())] {

@@ -1,7 +1,8 @@
-//! Limits the memory that the connections of strangers and users keep on a port (invariant I9).
+//! Limits the memory that the connections of strangers, users and nodes keep on a port (invariant I9).
 //!
 //! A new connection counts for its address, and from its first credentials for its tenant. All share one pool. A new connection is
 //! never refused, because its caller is not known yet. In a full pool it displaces a connection of the holder that has the most.
+//! The first connections of a node stay outside the pool, unless they grow.
 
 use std::{
     cmp::Reverse,
@@ -18,7 +19,10 @@ use tokio_util::sync::CancellationToken;
 use super::activity::Activity;
 use crate::{
     auth::{CallerBudgets, Identity, Role, Slot, tenant_of},
-    limits::{CONNECTION_BYTES, DISPLACEMENT_CANDIDATES_MAX, STRANGERS_POOL_SHARE, scaled},
+    limits::{
+        CONNECTION_BYTES, DISPLACEMENT_CANDIDATES_MAX, ETCD_POOL_SHARE, NODE_CONNECTION_GROWTH_BYTES, NODES_POOL_SHARE,
+        STRANGERS_POOL_SHARE, scaled,
+    },
 };
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -30,6 +34,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 enum Holder {
     Address(IpAddr),
     Tenant(Arc<str>),
+    Node(Arc<str>),
 }
 
 /// State that a connection shares with the pool.
@@ -86,12 +91,12 @@ impl Held {
     fn victim(&self) -> Option<u64> {
         let candidates = self.entries.len().div_ceil(2).min(DISPLACEMENT_CANDIDATES_MAX);
         let oldest = self.entries.iter().take(candidates);
-        let (serial, _) = oldest.min_by_key(|(_, entry)| entry.signals.stage())?;
+        let (serial, _) = oldest.min_by_key(|(_, entry)| (entry.signals.stage(), Reverse(entry.bytes)))?;
         Some(*serial)
     }
 }
 
-/// Connections of all addresses, or of all tenants.
+/// Connections of all addresses, of all tenants, or of all nodes.
 #[derive(Debug, Default)]
 struct Group {
     bytes: usize,
@@ -142,21 +147,29 @@ impl Group {
 struct Pool {
     /// Size on a server with ample memory.
     ceiling_bytes: usize,
+    /// The pool has this fraction (1/n) of the size that the memory allows.
+    share: usize,
     /// Serial number of the newest connection.
     serial: u64,
     addresses: Group,
     tenants: Group,
+    nodes: Group,
 }
 
 impl Pool {
     fn most_bytes(&self) -> usize {
-        self.ceiling_bytes.min(scaled::connection_pool_bytes())
+        self.ceiling_bytes.min(scaled::connection_pool_bytes() / self.share)
+    }
+
+    fn bytes(&self) -> usize {
+        self.addresses.bytes + self.tenants.bytes + self.nodes.bytes
     }
 
     fn group(&mut self, holder: &Holder) -> &mut Group {
         match holder {
             Holder::Address(_) => &mut self.addresses,
             Holder::Tenant(_) => &mut self.tenants,
+            Holder::Node(_) => &mut self.nodes,
         }
     }
 
@@ -169,9 +182,11 @@ impl Pool {
     fn insert(&mut self, holder: &Holder, serial: u64, entry: Entry) {
         self.group(holder).insert(holder, serial, entry);
         let most_bytes = self.most_bytes();
-        while self.addresses.bytes + self.tenants.bytes > most_bytes {
+        while self.bytes() > most_bytes {
             let group = if self.addresses.bytes > most_bytes / STRANGERS_POOL_SHARE {
                 &mut self.addresses
+            } else if self.nodes.bytes > most_bytes / NODES_POOL_SHARE {
+                &mut self.nodes
             } else {
                 &mut self.tenants
             };
@@ -204,14 +219,28 @@ struct Connection {
 #[derive(Debug)]
 enum Counted {
     InPool(Holder),
-    ForNode { _slot: Slot },
+    ForNode {
+        node: Holder,
+        grown_bytes: usize,
+        _slot: Slot,
+    },
     Exempt,
 }
 
 impl PortConnections {
     pub(super) fn new(pool_bytes: usize) -> Arc<Self> {
+        Self::with_share(pool_bytes, 1)
+    }
+
+    /// Creates the smaller pool of the port for etcd's API.
+    pub(super) fn of_etcd(pool_bytes: usize) -> Arc<Self> {
+        Self::with_share(pool_bytes, ETCD_POOL_SHARE)
+    }
+
+    fn with_share(pool_bytes: usize, share: usize) -> Arc<Self> {
         let pool = Pool {
             ceiling_bytes: pool_bytes,
+            share,
             ..Pool::default()
         };
         Arc::new(Self {
@@ -223,7 +252,7 @@ impl PortConnections {
     /// Returns true if a new connection would displace another one.
     pub(super) fn is_full(&self) -> bool {
         let pool = lock(&self.pool);
-        pool.addresses.bytes + pool.tenants.bytes + CONNECTION_BYTES > pool.most_bytes()
+        pool.bytes() + CONNECTION_BYTES > pool.most_bytes()
     }
 
     /// Counts a new connection.
@@ -288,7 +317,7 @@ impl CountedConnection {
         self.0.recount(&mut lock(&self.0.counted), Counted::Exempt);
     }
 
-    /// Counts the connection for its first identified caller. The surplus of a node stays with its address.
+    /// Counts the connection for its first identified caller.
     pub(super) fn identify(&self, identity: &Identity) {
         let mut counted = lock(&self.0.counted);
         if !matches!(*counted, Counted::InPool(Holder::Address(_))) {
@@ -296,10 +325,17 @@ impl CountedConnection {
         }
         let next = match identity.role() {
             Role::Admin | Role::Server | Role::System => Counted::Exempt,
-            Role::Node => match self.0.port.nodes.of(identity.name()).slot() {
-                Some(slot) => Counted::ForNode { _slot: slot },
-                None => return,
-            },
+            Role::Node => {
+                let node = Holder::Node(identity.name().into());
+                match self.0.port.nodes.of(identity.name()).slot() {
+                    Some(slot) => Counted::ForNode {
+                        node,
+                        grown_bytes: 0,
+                        _slot: slot,
+                    },
+                    None => Counted::InPool(node),
+                }
+            }
             Role::User => Counted::InPool(Holder::Tenant(tenant_of(identity.user(), false).into())),
             Role::Anonymous => return,
         };
@@ -308,12 +344,28 @@ impl CountedConnection {
 
     /// Counts `bytes` more until the connection ends.
     pub(super) fn grow(&self, bytes: usize) {
-        let counted = lock(&self.0.counted);
-        let Counted::InPool(holder) = &*counted else { return };
-        let mut pool = lock(&self.0.port.pool);
-        if let Some(mut entry) = pool.remove(holder, self.0.serial) {
-            entry.bytes += bytes;
-            pool.insert(holder, self.0.serial, entry);
+        let mut counted = lock(&self.0.counted);
+        match &mut *counted {
+            Counted::InPool(holder) => {
+                let mut pool = lock(&self.0.port.pool);
+                if let Some(mut entry) = pool.remove(holder, self.0.serial) {
+                    entry.bytes += bytes;
+                    pool.insert(holder, self.0.serial, entry);
+                }
+            }
+            Counted::ForNode { node, grown_bytes, .. } => {
+                *grown_bytes += bytes;
+                if *grown_bytes > NODE_CONNECTION_GROWTH_BYTES {
+                    let entry = Entry {
+                        bytes: CONNECTION_BYTES + *grown_bytes,
+                        signals: Arc::clone(&self.0.signals),
+                    };
+                    let node = node.clone();
+                    lock(&self.0.port.pool).insert(&node, self.0.serial, entry);
+                    *counted = Counted::InPool(node);
+                }
+            }
+            Counted::Exempt => {}
         }
     }
 }
@@ -427,15 +479,40 @@ mod tests {
     }
 
     #[test]
-    fn administrators_and_the_share_of_a_node_are_never_displaced() {
-        let node = Subject::Node("n1".into());
-        let share = scaled::NODES_CONNECTIONS.each.now();
-        for (subject, most) in [(node, share), (Subject::Admin, share + 5)] {
+    fn users_and_strangers_displace_neither_administrators_nor_the_share_of_nodes() {
+        let share = scaled::NODES_CONNECTIONS.each.now() + ROOM / NODES_POOL_SHARE;
+        for (subject, most) in [(Subject::Node("n1".into()), share), (Subject::Admin, share + 5)] {
             let port = port();
             let own = served(&port, Some(subject), share + 5);
+            let tenant = |number: usize| served(&port, Some(user(&number.to_string())), 1);
+            let _users: Vec<_> = (0..ROOM).map(tenant).collect();
             let _flood = handshakes(&port, 100);
             assert_eq!(left(&own), most);
         }
+    }
+
+    #[test]
+    fn a_node_displaces_only_its_own_connections() {
+        let port = port();
+        let honest = served(&port, Some(Subject::Node("n1".into())), 4);
+        let ann = served(&port, Some(user("ann")), 2);
+        let flood = served(&port, Some(Subject::Node("n2".into())), 100);
+        assert_eq!((left(&honest), left(&ann), left(&flood)), (4, 2, ROOM - 2));
+    }
+
+    #[test]
+    fn the_connection_of_a_node_joins_the_pool_when_it_grows() {
+        let port = port();
+        let node = served(&port, Some(Subject::Node("n1".into())), 1);
+        node[0].grow(NODE_CONNECTION_GROWTH_BYTES);
+        assert_eq!(lock(&port.pool).bytes(), 0);
+        node[0].grow(1);
+        assert_eq!(
+            lock(&port.pool).bytes(),
+            CONNECTION_BYTES + NODE_CONNECTION_GROWTH_BYTES + 1
+        );
+        node[0].grow(ROOM * CONNECTION_BYTES);
+        assert_eq!(left(&node), 0);
     }
 
     #[test]

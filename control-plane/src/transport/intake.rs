@@ -190,6 +190,8 @@ pub(super) struct Intake {
     sender: Option<BodySender>,
     connection: CountedConnection,
     backlog: Arc<Backlog>,
+    /// Unread data of calls that wait for a user. Only its frames count, as growth.
+    paced_backlog: Arc<Backlog>,
     /// Largest estimated memory of streams and waiting frames so far, in bytes.
     peak_queued_bytes: usize,
     /// Number of steps of [`limits::CONNECTION_GROWTH_STEP_BYTES`] that the connection counts.
@@ -212,6 +214,7 @@ impl Intake {
             read,
             queue,
             backlog: Backlog::new(allowance.clone()),
+            paced_backlog: Backlog::new(allowance.clone()),
             allowance,
             sender,
             connection,
@@ -238,13 +241,18 @@ impl Intake {
         Arc::clone(&self.backlog)
     }
 
+    /// Returns the unread data of the calls that wait for a user.
+    pub(super) fn paced_backlog(&self) -> Arc<Backlog> {
+        Arc::clone(&self.paced_backlog)
+    }
+
     fn receive(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.backlog.receive(bytes.len());
         if self.read.0.fetch_add(bytes.len(), Ordering::Relaxed) == 0 {
             self.frames.queued_bytes = 0;
         }
         self.frames.scan(bytes)?;
-        self.count_growth();
+        self.count_growth()?;
         // Without a certificate, an unfinished head counts as growth. It can hold a token, so strangers must not block it.
         if !self.frames.is_in_block || self.sender.is_some() {
             self.unfinished_head = None;
@@ -261,9 +269,17 @@ impl Intake {
     }
 
     /// Counts the library's buffers that never shrink.
-    fn count_growth(&mut self) {
+    fn count_growth(&mut self) -> io::Result<()> {
         let open_bytes = self.connection.activity().open() as usize * limits::KEPT_STREAM_BYTES;
-        let waiting_frames = self.backlog.receive_frames(std::mem::take(&mut self.frames.new_frames));
+        let new_frames = std::mem::take(&mut self.frames.new_frames);
+        let waiting_frames = self.backlog.receive_frames(new_frames);
+        if waiting_frames > limits::WAITING_FRAMES_MAX {
+            return Err(io::Error::other(format!(
+                "more than {} data frames wait for their handlers; send larger ones",
+                limits::WAITING_FRAMES_MAX
+            )));
+        }
+        let waiting_frames = waiting_frames.max(self.paced_backlog.receive_frames(new_frames));
         let queued_bytes = self.frames.queued_bytes.max(waiting_frames * limits::KEPT_FRAME_BYTES);
         self.peak_queued_bytes = self.peak_queued_bytes.max(open_bytes + queued_bytes);
         let mut bytes = self.peak_queued_bytes + self.frames.largest_block_bytes * limits::KEPT_BYTES_A_BLOCK_BYTE;
@@ -276,6 +292,7 @@ impl Intake {
             self.growth_steps = steps;
             self.connection.grow(added * limits::CONNECTION_GROWTH_STEP_BYTES);
         }
+        Ok(())
     }
 
     fn count(&self, bytes: usize) -> io::Result<Slot> {
@@ -441,6 +458,28 @@ pub(super) mod tests {
             intake.receive(&frame(DATA, 0, &[0])).expect("a valid frame");
         }
         assert!(counted.displaced().now_or_never().is_some());
+    }
+
+    #[test]
+    fn too_many_waiting_frames_close_a_connection_unless_they_wait_for_a_user() {
+        for is_paced in [false, true] {
+            let (read, counted) = (PollBytes::default(), connection());
+            let allowance = Allowance::new(Some(Budget::new(usize::MAX)), CancellationToken::new());
+            let mut intake = Intake::new(read.clone(), Arc::default(), allowance, None, counted.clone());
+            intake.receive(PREFACE).expect("a preface");
+            let backlog = if is_paced {
+                intake.paced_backlog()
+            } else {
+                intake.backlog()
+            };
+            let _unread = backlog.count("x".into(), None);
+            for _ in 0..limits::WAITING_FRAMES_MAX {
+                read.0.store(0, Ordering::Relaxed);
+                intake.receive(&frame(DATA, 0, &[0])).expect("it fits");
+            }
+            assert!(counted.displaced().now_or_never().is_some());
+            assert_eq!(intake.receive(&frame(DATA, 0, &[0])).is_ok(), is_paced);
+        }
     }
 
     #[test]

@@ -38,13 +38,13 @@ use super::{
     unsent::UnsentResponses,
 };
 use crate::{
-    auth::{Budget, Credentials, Peer, Role},
-    limits,
+    auth::{Budget, Credentials, Identity, Peer, Role},
+    limits::{self, scaled::NODE_WINDOW_BYTES},
     peers::{Partition, PartitionedStream},
     pki::TrustedRoots,
 };
 
-/// Calls of nodes whose data waits for a user. It does not count, because the user could make the server close the node's connection.
+/// Calls of nodes whose data waits for a user. It counts only as growth, or the user could make the server close the connection.
 const PACED_BY_USERS: [&str; 2] = ["/trireme.v1.NodeAgent/SendLogs", "/trireme.v1.NodeAgent/ServeStream"];
 
 /// Clients that may connect to a port.
@@ -56,6 +56,14 @@ pub(crate) enum AllowedClients {
     ServersOnly,
     /// Clients of etcd's API. Each request is authorized separately.
     EtcdClients,
+}
+
+impl AllowedClients {
+    /// Returns the identity for which a connection counts. Callers that cannot use etcd's API are strangers on its port.
+    fn counted_identity(self, peer: &Peer) -> Option<&Identity> {
+        let is_served = |role: Role| self != Self::EtcdClients || role == Role::Admin;
+        peer.identity().ok().filter(|identity| is_served(identity.role()))
+    }
 }
 
 /// Error while a port is opened.
@@ -129,9 +137,6 @@ struct Shared {
     allowed: AllowedClients,
     /// Fast path in front of the router.
     direct: Option<EtcdDirect>,
-    http: auto::Builder<TokioExecutor>,
-    /// Settings for connections to the API port that have no client certificate.
-    http_without_certificate: auto::Builder<TokioExecutor>,
     bounds: Bounds,
     /// Bytes of unfinished messages on all connections.
     unfinished: Arc<PortBudgets>,
@@ -241,8 +246,6 @@ impl BoundListener {
             router: router.with_state(()),
             allowed,
             direct,
-            http: http_builder(self.bounds.headers, limits::STREAMS_MAX),
-            http_without_certificate: http_builder(self.bounds.headers, limits::STREAMS_WITHOUT_CERTIFICATE_MAX),
             bounds: self.bounds,
             unfinished: PortBudgets::new(self.bounds.port_bytes),
             queued: Arc::default(),
@@ -250,7 +253,10 @@ impl BoundListener {
             shutdown: shutdown.clone(),
         });
         let room = Arc::new(Semaphore::new(self.bounds.connections));
-        let port = PortConnections::new(self.bounds.pool_bytes);
+        let port = match allowed {
+            AllowedClients::Anyone | AllowedClients::ServersOnly => PortConnections::new(self.bounds.pool_bytes),
+            AllowedClients::EtcdClients => PortConnections::of_etcd(self.bounds.pool_bytes),
+        };
         let connections = TaskTracker::new();
         while let Some((stream, address, permit)) = self.next_connection(&room, &shutdown).await {
             if port.is_full() {
@@ -291,7 +297,16 @@ impl BoundListener {
     }
 }
 
-fn http_builder(headers: Duration, streams: u32) -> auto::Builder<TokioExecutor> {
+/// Returns the settings for a connection whose certificate has this role.
+fn http_builder(headers: Duration, role: Role) -> auto::Builder<TokioExecutor> {
+    let (streams, window_bytes) = match role {
+        Role::Anonymous => (limits::STREAMS_WITHOUT_CERTIFICATE_MAX, limits::STREAM_WINDOW_BYTES),
+        Role::Node => (
+            limits::STREAMS_MAX,
+            u32::try_from(NODE_WINDOW_BYTES.now()).unwrap_or(limits::STREAM_WINDOW_BYTES),
+        ),
+        Role::Admin | Role::Server | Role::System | Role::User => (limits::STREAMS_MAX, limits::STREAM_WINDOW_BYTES),
+    };
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -303,7 +318,7 @@ fn http_builder(headers: Duration, streams: u32) -> auto::Builder<TokioExecutor>
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(streams)
-        .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
+        .initial_stream_window_size(window_bytes)
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
         .max_send_buf_size(limits::SEND_BUFFER_BYTES)
         .max_header_list_size(limits::HEADERS_MAX_BYTES)
@@ -374,7 +389,7 @@ async fn serve_connection(
     {
         return tracing::warn!(%address, identity = ?peer.identity().ok(), "refused connection: the client is not a server");
     }
-    if let Ok(identity) = peer.identity() {
+    if let Some(identity) = shared.allowed.counted_identity(&peer) {
         counted.identify(identity);
     }
     // People learn with each request that their certificate has expired. Nodes and servers connect again with their new one. The
@@ -458,21 +473,21 @@ async fn serve_requests(
     let handover = Handover::new(closing.clone());
     let offered = handover.clone();
     let port = &shared.unfinished;
-    let own = match shared.allowed {
-        AllowedClients::Anyone => peer.identity().ok().and_then(|identity| port.of(identity)),
-        AllowedClients::ServersOnly | AllowedClients::EtcdClients => Some(Arc::clone(&port.trusted)),
+    // Trust follows the certificate. Only a loopback port lacks TLS, or opens its fast path to all clients.
+    let (role, own) = match shared.allowed.counted_identity(&peer) {
+        _ if shared.acceptor.is_none() || direct.is_some() => (Role::Admin, Some(Arc::clone(&port.trusted))),
+        Some(identity) => (identity.role(), port.of(identity)),
+        None => (Role::Anonymous, None),
     };
+    let builder = http_builder(bounds.headers, role);
     // Without a certificate, each request chooses its limit of the port.
-    let (builder, queue, unidentified) = if own.is_some() {
-        (&shared.http, Arc::clone(&shared.queued), None)
+    let (queue, unidentified) = if own.is_some() {
+        (Arc::clone(&shared.queued), None)
     } else {
+        let sender = BodySender::new(Arc::clone(port), origin_of(address.ip()));
         (
-            &shared.http_without_certificate,
             Arc::clone(&shared.queued_without_certificate),
-            Some((
-                BodySender::new(Arc::clone(port), origin_of(address.ip())),
-                counted.clone(),
-            )),
+            Some((sender, counted.clone())),
         )
     };
     let is_trusted = own.as_ref().is_some_and(|own| Arc::ptr_eq(own, &port.trusted));
@@ -484,6 +499,7 @@ async fn serve_requests(
         Intake::new(read.clone(), Arc::clone(&queue), allowance, sender, counted.clone())
     });
     let backlog = intake.as_ref().map(Intake::backlog);
+    let paced_backlog = intake.as_ref().map(Intake::paced_backlog);
     let stream = LimitedStream { inner: stream, intake };
     let budgets = Budgets([
         Budget::new(bounds.connection_bytes),
@@ -504,9 +520,9 @@ async fn serve_requests(
         let receipt = (!is_trusted).then(|| body.receipt(&head));
         // HTTP/1.1 has one response at a time.
         let unsent = unsent.clone().filter(|_| head.version == Version::HTTP_2);
-        let backlog = backlog
-            .clone()
-            .filter(|_| head.version == Version::HTTP_2 && !PACED_BY_USERS.contains(&head.uri.path()));
+        let is_paced = role == Role::Node && PACED_BY_USERS.contains(&head.uri.path());
+        let backlog = if is_paced { &paced_backlog } else { &backlog };
+        let backlog = backlog.clone().filter(|_| head.version == Version::HTTP_2);
         let sender = head.extensions.get::<BodySender>().cloned();
         let request = Request::from_parts(head, body);
         let (router, direct, stalled) = (router.clone(), direct.clone(), on_stall.clone());
@@ -572,5 +588,20 @@ async fn serve_requests(
         drop(connection);
         sender.release();
         handover.release().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pki::Subject;
+
+    #[test]
+    fn only_administrators_are_no_strangers_on_the_port_of_etcd() {
+        for (subject, counts) in [(Subject::Admin, true), (Subject::Node("n1".into()), false)] {
+            let peer = Peer::for_tests(Some(subject));
+            assert_eq!(AllowedClients::EtcdClients.counted_identity(&peer).is_some(), counts);
+            assert!(AllowedClients::Anyone.counted_identity(&peer).is_some());
+        }
     }
 }

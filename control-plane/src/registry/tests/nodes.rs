@@ -367,6 +367,17 @@ async fn a_name_stays_with_the_installation_that_registered_it() {
 }
 
 #[tokio::test]
+async fn a_full_cluster_has_no_room_for_a_node() {
+    let harness = Harness::new().await;
+    let registry = &harness.registry;
+    let (permit, report) = (node_permit("n1"), mk_node("n1", "a"));
+    registry.upsert_node(&permit, &report).await.expect("registered");
+    registry.require_room_for_node(2).await.expect("there is room");
+    let refused = registry.require_room_for_node(1).await.expect_err("refused");
+    assert_eq!(refused.reason(), Reason::Forbidden);
+}
+
+#[tokio::test]
 async fn a_report_that_is_not_valid_is_refused() {
     let harness = Harness::new().await;
     let registry = &harness.registry;
