@@ -33,6 +33,8 @@ const CAP_SYS_RESOURCE: u32 = 24;
 const RUN_DIRECTORIES: &str = "/run/trireme";
 const PID_FILE: &str = "containerd.pid";
 const SYNC_MARKER_FILE: &str = "synced-layers.json";
+/// Directory of the bundles of containers and sandboxes in containerd's state.
+const BUNDLES: &str = "io.containerd.runtime.v2.task/k8s.io";
 /// Directory of the pods' network namespaces in containerd's state.
 const NETWORK_NAMESPACES: &str = "io.containerd.grpc.v1.cri/netns";
 /// OCI runtimes, in order of preference.
@@ -246,7 +248,9 @@ impl Containerd {
     /// Returns a client for this node's pods.
     #[must_use]
     pub fn runtime(&self) -> CriRuntime {
-        CriRuntime::new(&self.config.socket(), &self.config.node).with_marker(Arc::clone(&self.marker))
+        CriRuntime::new(&self.config.socket(), &self.config.node)
+            .with_marker(Arc::clone(&self.marker))
+            .with_bundles(self.config.state().join(BUNDLES))
     }
 
     /// Starts containerd again whenever it does not respond, and rotates its log. Runs until it is dropped.

@@ -1,9 +1,10 @@
-//! Kills containers that containerd could not stop, and removes the shims and network namespaces that it has forgotten.
+//! Kills containers that containerd could not stop, and removes the shims, mounts and network namespaces that it has forgotten.
 //!
 //! It finds those of a whole containerd by names that only this one uses: its control group, its socket and its directory.
 
 use super::{ContainerState, Inventory, SandboxState};
 use crate::cgroups::Hierarchies;
+use crate::paths::join_component;
 use crate::{limits, mounts};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -69,6 +70,18 @@ impl Leftovers {
                     Err(error) => tracing::warn!(%path, %error, "cannot remove an unused network namespace"),
                 }
             }
+        }
+    }
+}
+
+/// Unmounts the root file systems in the bundles of removed containers and sandboxes. containerd can leave them after a shim's death.
+pub(super) fn unmount_roots(bundles: &Path, ids: &[String]) {
+    let roots = ids
+        .iter()
+        .filter_map(|id| Some(join_component(bundles, id).ok()?.join("rootfs")));
+    for root in roots.filter(|root| root.exists()) {
+        if let Err(error) = mounts::unmount(&root) {
+            tracing::warn!(path = %root.display(), %error, "cannot unmount the files of a removed container");
         }
     }
 }
@@ -179,6 +192,24 @@ mod tests {
         let kept = [&used, &unused, &unmounted].map(|file| file.exists());
         mounts::unmount(&used).unwrap();
         assert_eq!(kept, [true, false, false]);
+    }
+
+    #[test]
+    fn only_the_roots_of_removed_containers_are_unmounted() {
+        if !nix::unistd::geteuid().is_root() {
+            eprintln!("NOT TESTED: mounting needs root");
+            return;
+        }
+        let bundles = tempfile::tempdir().unwrap();
+        let roots = ["removed", "running"].map(|id| bundles.path().join(id).join("rootfs"));
+        for root in &roots {
+            std::fs::create_dir_all(root).unwrap();
+            mount(Some("tmpfs"), root, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
+        }
+        unmount_roots(bundles.path(), &["absent".to_owned(), "removed".to_owned()]);
+        let left = mounts::below(bundles.path()).unwrap();
+        mounts::unmount_below(bundles.path()).unwrap();
+        assert_eq!(left, roots[1..]);
     }
 
     #[test]

@@ -62,6 +62,8 @@ pub struct CriRuntime {
     commands: Commands,
     /// `None` for a runtime that the agent has not started: its layers can belong to other programs.
     marker: Option<Arc<SyncMarker>>,
+    /// Directory of containerd's bundles. `None` for a runtime that the agent has not started.
+    bundles: Option<PathBuf>,
 }
 
 #[derive(Default)]
@@ -111,6 +113,7 @@ impl CriRuntime {
             known: Mutex::new(Known::default()),
             commands: Commands::default(),
             marker: None,
+            bundles: None,
         }
     }
 
@@ -118,6 +121,19 @@ impl CriRuntime {
     pub(super) fn with_marker(mut self, marker: Arc<SyncMarker>) -> Self {
         self.marker = Some(marker);
         self
+    }
+
+    /// Makes removals unmount what containerd leaves in this directory of bundles.
+    pub(super) fn with_bundles(mut self, bundles: PathBuf) -> Self {
+        self.bundles = Some(bundles);
+        self
+    }
+
+    /// Unmounts the root file systems of removed containers and sandboxes.
+    async fn unmount_roots(&self, ids: Vec<String>) {
+        let Some(bundles) = self.bundles.clone() else { return };
+        // An unmount can wait for the disk.
+        let _ = tokio::task::spawn_blocking(move || leftovers::unmount_roots(&bundles, &ids)).await;
     }
 
     fn known(&self) -> std::sync::MutexGuard<'_, Known> {
@@ -531,10 +547,16 @@ impl Runtime for CriRuntime {
     async fn remove_sandbox(&self, sandbox_id: &str) -> Result<(), RuntimeError> {
         // Some runtimes refuse to remove a running sandbox, so always stop it first.
         self.stop_sandbox(sandbox_id).await?;
+        // A failed list must not keep the sandbox.
+        let containers = self.list_containers(sandbox_id).await.unwrap_or_default();
+        let mut ids: Vec<String> = containers.into_iter().map(|container| container.id).collect();
+        ids.push(sandbox_id.to_owned());
         let request = cri::RemovePodSandboxRequest {
             pod_sandbox_id: sandbox_id.to_owned(),
         };
-        or_gone(call("removing a sandbox", self.runtime.clone().remove_pod_sandbox(request)).await)
+        or_gone(call("removing a sandbox", self.runtime.clone().remove_pod_sandbox(request)).await)?;
+        self.unmount_roots(ids).await;
+        Ok(())
     }
 
     async fn image(&self, image: &str) -> Result<Option<ImageInfo>, RuntimeError> {
@@ -756,7 +778,9 @@ impl Runtime for CriRuntime {
         let request = cri::RemoveContainerRequest {
             container_id: container_id.to_owned(),
         };
-        or_gone(call("removing a container", self.runtime.clone().remove_container(request)).await)
+        or_gone(call("removing a container", self.runtime.clone().remove_container(request)).await)?;
+        self.unmount_roots(vec![container_id.to_owned()]).await;
+        Ok(())
     }
 
     async fn main_process(&self, container_id: &str) -> Result<Option<i32>, RuntimeError> {
