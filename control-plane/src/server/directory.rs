@@ -58,6 +58,9 @@ pub struct ServerIdentity {
     pub subject_alt_names: Vec<String>,
     /// True if this server created the cluster.
     pub founder: bool,
+    /// Digest of the authority in the token with which this server joined. Its flags keep that token after a rotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub joined_authority: Option<String>,
 }
 
 impl ServerIdentity {
@@ -319,6 +322,7 @@ impl ServerDirectory {
         }
         if let Start::Join { token, .. } = &config.start
             && !self.authorities().trusts(token.ca_digest)
+            && self.identity.joined_authority != Some(token.ca_digest.to_string())
         {
             return Err(ServerDirectoryError::OtherCluster {
                 directory: self.directory.clone(),
@@ -517,6 +521,10 @@ impl Addresses {
             peer_address: self.peer.clone(),
             subject_alt_names: config.subject_alt_names.clone(),
             founder,
+            joined_authority: match &config.start {
+                Start::Join { token, .. } => Some(token.ca_digest.to_string()),
+                Start::ClusterInit | Start::Resume => None,
+            },
         }
     }
 }

@@ -176,6 +176,7 @@ pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster, R
             peer_address: String::new(),
             subject_alt_names: Vec::new(),
             founder: false,
+            joined_authority: None,
         };
         ServerDirectory::make(beside.clone(), identity, (authority, cluster_key), &environment)?;
         put_in_place(&beside, &data_dir)?;

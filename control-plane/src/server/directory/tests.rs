@@ -174,3 +174,29 @@ async fn a_second_server_changes_nothing_in_the_directory() {
         .expect("opened");
     assert_eq!(moved.identity.api_address, "host-1:7443");
 }
+
+#[tokio::test]
+async fn a_server_restarts_with_its_token_of_a_former_authority() {
+    let directory = tempfile::tempdir().expect("directory");
+    let (_, environment) = manual();
+    let with_token = |authority: &[u8]| ServerConfig {
+        start: Start::Join {
+            servers: Vec::new(),
+            token: Token {
+                ca_digest: CaDigest::of_der(authority),
+                role: TokenRole::Server,
+                id: "id".to_owned(),
+                secret: "secret".to_owned(),
+            },
+            replaces: String::new(),
+        },
+        ..config(directory.path(), "host-1", &[])
+    };
+    let joined = with_token(b"former");
+    // The new directory has another authority than the token, as after a rotation.
+    ServerDirectory::found(&joined, &Addresses::of(&joined, 6443), &environment).expect("founded");
+    let restarted = ServerDirectory::open_or_found(&joined, 6443, &environment).await;
+    assert!(restarted.is_ok());
+    let foreign = ServerDirectory::open_or_found(&with_token(b"foreign"), 6443, &environment).await;
+    assert!(matches!(foreign, Err(ServerDirectoryError::OtherCluster { .. })));
+}
