@@ -168,8 +168,10 @@ pub const MEMBERSHIP_DEADLINE: Duration = Duration::from_secs(30);
 pub const MEMBER_TEXT_BYTES_MAX: usize = 512;
 /// Maximum number of servers in a cluster, including learners.
 pub const MEMBERS_MAX: usize = 64;
-/// Maximum lag, in log entries, of a learner that may be promoted.
-pub const PROMOTE_LAG_ENTRIES: u64 = 1_000;
+/// Time within which a learner must get the rest of the log to be promoted.
+pub const PROMOTE_ROUND: Duration = Duration::from_millis(ELECTION_TIMEOUT_MAX_MS);
+/// Maximum lag, in log entries, of a server that has caught up after a snapshot.
+pub const CAUGHT_UP_LAG_ENTRIES: u64 = 1_000;
 
 /// Minimum time to live of a lease in seconds. Shorter ones are raised to it. An election must fit in.
 pub const LEASE_TTL_MIN_S: i64 = 2;

@@ -290,6 +290,19 @@ async fn servers_join_as_learners_are_promoted_and_removed_and_ids_are_never_use
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_learner_that_lacks_one_entry_is_not_promoted() {
+    let mut cluster = Cluster::start(1).await;
+    let learner = cluster.join().await;
+    write(&cluster.store(learner), put("/from-learner", "x")).await;
+    cluster.wait_until_equal().await;
+    cluster.stop(learner).await;
+    write(&cluster.store(1), put("/missed", "x")).await;
+    let promoted = cluster.store(1).promote_ready(learner).await;
+    assert!(matches!(promoted, Err(MembershipError::Refused(_))), "{promoted:?}");
+    write(&cluster.store(1), put("/later", "x")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_leader_can_be_removed_and_the_last_voter_cannot() {
     let mut cluster = Cluster::start(2).await;
     let leader = cluster.wait_for_leader().await;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::metrics::WaitError;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use trireme_mvcc::command::Command;
@@ -348,28 +349,31 @@ impl Node {
         }
     }
 
-    /// Waits until the learner has nearly all entries. A voter that lags far behind would weaken the quorum.
+    /// Waits until the learner gets the whole log within one round (Ongaro's dissertation, section 4.2.1). A voter that lags
+    /// delays every commit, and a number of entries says nothing about their size. Makes at least one round.
     async fn wait_until_caught_up(&self, id: u64, patience: Duration) -> Result<(), LeaderError> {
-        let near = move |metrics: &openraft::RaftMetrics<TypeConfig>| {
-            let Some(replication) = &metrics.replication else {
-                return true;
+        let deadline = Instant::now() + patience;
+        loop {
+            let end = self.raft.metrics().borrow_watched().last_log_index;
+            let has_all = move |metrics: &openraft::RaftMetrics<TypeConfig>| {
+                metrics.replication.as_ref().is_none_or(|replication| {
+                    let matched = replication.get(&id).copied().flatten();
+                    matched.is_some_and(|log_id| Some(log_id.index) >= end)
+                })
             };
-            // A learner that has never responded has nothing, however short the log is.
-            let matched = replication.get(&id).copied().flatten();
-            matched
-                .is_some_and(|log_id| metrics.last_log_index.unwrap_or(0) <= log_id.index + limits::PROMOTE_LAG_ENTRIES)
-        };
-        let waited = self
-            .raft
-            .wait(Some(patience))
-            .metrics(near, "a learner catches up")
-            .await;
-        match waited {
-            Ok(metrics) if metrics.replication.is_none() => Err(LeaderError::NotLeader("the leader changed".into())),
-            Ok(_) => Ok(()),
-            Err(_) => Err(LeaderError::Refused(format!(
-                "server {id} has not caught up with the log; is it running, and can this server reach it?"
-            ))),
+            let round = self.raft.wait(Some(limits::PROMOTE_ROUND));
+            match round.metrics(has_all, "a learner catches up").await {
+                Ok(metrics) if metrics.replication.is_some() => return Ok(()),
+                Ok(_) | Err(WaitError::ShuttingDown) => {
+                    return Err(LeaderError::NotLeader("the leader changed".into()));
+                }
+                Err(WaitError::Timeout(..)) if Instant::now() < deadline => {}
+                Err(WaitError::Timeout(..)) => {
+                    return Err(LeaderError::Refused(format!(
+                        "server {id} has not caught up with the log; is it running, and can this server reach it?"
+                    )));
+                }
+            }
         }
     }
 

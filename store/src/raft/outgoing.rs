@@ -112,7 +112,7 @@ fn is_needed(targets: &BTreeMap<u64, bool>, status: LogStatus<'_>, young: bool) 
     targets.iter().filter(|(_, done)| **done).any(|(target, _)| {
         matched
             .get(target)
-            .is_some_and(|index| index + limits::PROMOTE_LAG_ENTRIES < status.last_index)
+            .is_some_and(|index| index + limits::CAUGHT_UP_LAG_ENTRIES < status.last_index)
     })
 }
 
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn the_log_is_needed_until_every_receiver_has_caught_up() {
-        let behind = 100_000 - limits::PROMOTE_LAG_ENTRIES - 1;
+        let behind = 100_000 - limits::CAUGHT_UP_LAG_ENTRIES - 1;
         assert!(check(&[], Some(&[]), true), "the follower may still request it");
         assert!(
             !check(&[], Some(&[]), false),
