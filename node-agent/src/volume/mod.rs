@@ -115,7 +115,7 @@ fn prepare_one(
         }
         make_in_memory((pod_directory, &volume.name), &place, size_bytes).map_err(io_failed)?;
     }
-    let group = group_of(context.pod).filter(|_| is_mounted);
+    let group = group_of_volume(context.pod, volume).filter(|_| is_mounted);
     let given = |path: &Path| match group {
         Some(_) => give_once(context.pod, (pod_directory, &volume.name), path).map_err(io_failed),
         None => Ok(()),
@@ -158,6 +158,11 @@ fn make_in_memory((pod_directory, volume): (&Path, &str), place: &Path, size_byt
 pub(crate) fn group_of(pod: &Pod) -> Option<u32> {
     let security = spec_of(pod).security_context.as_ref()?;
     u32::try_from(security.fs_group?).ok()
+}
+
+/// Returns the group that owns one volume. As in Kubernetes, the files of a read-only claim keep their group and mode.
+fn group_of_volume(pod: &Pod, volume: &Volume) -> Option<u32> {
+    group_of(pod).filter(|_| !persistent::is_read_only(volume))
 }
 
 /// Gives a volume to the pod's group, if it has one. Does so once in the pod's life, because this reads the whole volume.
@@ -259,6 +264,33 @@ fn check_path(name: &str, kind: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use trireme_proto::api::core::v1::{PersistentVolumeClaimVolumeSource, PodSecurityContext, PodSpec, VolumeSource};
+
+    #[test]
+    fn a_read_only_claim_keeps_its_group() {
+        let pod = Pod {
+            spec: Some(PodSpec {
+                security_context: Some(PodSecurityContext {
+                    fs_group: Some(7),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let claim = |read_only: bool| Volume {
+            name: "data".to_owned(),
+            volume_source: Some(VolumeSource {
+                persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
+                    claim_name: "shared".to_owned(),
+                    read_only,
+                }),
+                ..Default::default()
+            }),
+        };
+        assert_eq!(group_of_volume(&pod, &claim(false)), Some(7));
+        assert_eq!(group_of_volume(&pod, &claim(true)), None);
+    }
 
     #[test]
     fn a_file_without_end_is_compared() {
