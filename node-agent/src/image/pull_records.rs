@@ -1,13 +1,14 @@
 //! Remembers with which credentials images were pulled, so that a private image serves only pods that may pull it themselves.
 //!
-//! An image that is not recorded was on the node before, or was imported, and serves every pod, as in Kubernetes.
+//! An image that is not recorded was on the node before, or was imported, and serves every pod, as in Kubernetes. The records also
+//! have the last imported content of the operator's archives.
 
 use super::{ImageError, RegistryCredentials, normalise, repository_of};
 use crate::paths::replace_file;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Credentials that may use an image on the node.
@@ -19,6 +20,9 @@ pub(crate) struct Access {
     credentials: BTreeSet<String>,
 }
 
+/// Ids of images, by name.
+pub(crate) type Tags = BTreeMap<String, String>;
+
 /// Content of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
@@ -28,6 +32,9 @@ struct Content {
     unfinished: BTreeSet<String>,
     /// By image id, and then by name without tag: a registry can permit one name and refuse another.
     images: BTreeMap<String, BTreeMap<String, Access>>,
+    /// Content of the operator's archives at their last import, by path.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    archives: BTreeMap<String, Tags>,
 }
 
 /// The records. Clones share them.
@@ -142,6 +149,19 @@ impl PullRecords {
             if let Some(names) = content.images.get_mut(id) {
                 names.entry(repository_of(&name).to_owned()).or_default().anyone = true;
             }
+        });
+    }
+
+    /// Returns the content of an operator's archive at its last import.
+    pub(crate) fn archive(&self, path: &Path) -> Tags {
+        let key = path.display().to_string();
+        self.content().archives.get(&key).cloned().unwrap_or_default()
+    }
+
+    /// Notes that an operator's archive is imported.
+    pub(crate) fn note_archive(&self, path: &Path, tags: Tags) {
+        self.change(|content| {
+            content.archives.insert(path.display().to_string(), tags);
         });
     }
 

@@ -7,7 +7,7 @@ pub(crate) use pulls::Pulls;
 use super::{OperationContext, Order, OrderFailure, failure, of_runtime};
 use crate::events::PodEvent;
 use crate::image::credentials::Keyring;
-use crate::image::pull_records::PullRecords;
+use crate::image::pull_records::{PullRecords, Tags};
 use crate::limits;
 use crate::pod::spec::{image_volumes, spec_of};
 use crate::pod::{PullPolicy, References};
@@ -189,7 +189,9 @@ fn read_secrets<'a>(
     (keyring, unusable)
 }
 
-/// Imports all archives of a directory. Logs and skips those that fail.
+/// Imports the archives of a directory in the order of their names. Logs and skips those that fail.
+///
+/// An unchanged archive is imported again only if one of its names is missing, so it takes no name back from a later import.
 pub(crate) async fn import_images(runtime: &dyn Runtime, records: &PullRecords, directory: &std::path::Path) {
     let entries = match std::fs::read_dir(directory) {
         Ok(entries) => entries,
@@ -201,40 +203,56 @@ pub(crate) async fn import_images(runtime: &dyn Runtime, records: &PullRecords, 
     let mut archives: Vec<std::path::PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     archives.retain(|path| path.extension().is_some_and(|extension| extension == "tar"));
     archives.sort();
+    let mut imported_now: Vec<String> = Vec::new();
     for archive in archives {
-        if is_imported(runtime, &archive).await {
-            continue;
-        }
-        match runtime.import_image(&archive).await {
-            Ok(names) => {
-                tracing::info!(?names, "images imported");
-                for name in &names {
-                    if let Ok(Some(found)) = runtime.image(name).await {
-                        records.note_import(&found.id, name);
-                    }
+        let tags = tags_of(&archive).await;
+        let mut earlier = records.archive(&archive);
+        // The last archive with a name keeps that name.
+        earlier.retain(|name, _| !imported_now.contains(name));
+        let is_done = match &tags {
+            Some(tags) => is_imported(runtime, tags, &earlier).await,
+            // The import reports the error.
+            None => false,
+        };
+        if !is_done {
+            let names = match runtime.import_image(&archive).await {
+                Ok(names) => names,
+                Err(error) => {
+                    tracing::warn!(archive = %archive.display(), error = error.one_line(), "cannot import an image");
+                    continue;
+                }
+            };
+            tracing::info!(?names, "images imported");
+            for name in &names {
+                if let Ok(Some(found)) = runtime.image(name).await {
+                    records.note_import(&found.id, name);
                 }
             }
-            Err(error) => {
-                tracing::warn!(archive = %archive.display(), error = error.one_line(), "cannot import an image");
-            }
+            imported_now.extend(names);
         }
+        records.note_archive(&archive, tags.unwrap_or_default());
     }
 }
 
-/// Returns true if the runtime already has every image of the archive with the same names and content.
-async fn is_imported(runtime: &dyn Runtime, archive: &std::path::Path) -> bool {
+/// Returns `None` if the archive cannot be read.
+async fn tags_of(archive: &std::path::Path) -> Option<Tags> {
     let path = archive.to_owned();
     let read = tokio::task::spawn_blocking(move || crate::image::Archive::open(&path)?.images()).await;
-    let Ok(Ok(images)) = read else {
-        // The import reports the error.
-        return false;
-    };
-    for image in images {
+    let mut tags = Tags::new();
+    for image in read.ok()?.ok()? {
         for name in &image.names {
-            let found = runtime.image(name).await.ok().flatten();
-            if found.is_none_or(|found| found.id != format!("sha256:{}", image.id)) {
-                return false;
-            }
+            tags.insert(name.clone(), format!("sha256:{}", image.id));
+        }
+    }
+    Some(tags)
+}
+
+/// Returns true if the runtime has every name of an archive. The content of a name may differ only if the archive's is as in `earlier`.
+async fn is_imported(runtime: &dyn Runtime, tags: &Tags, earlier: &Tags) -> bool {
+    for (name, id) in tags {
+        let found = runtime.image(name).await.ok().flatten();
+        if found.is_none_or(|found| found.id != *id && earlier.get(name) != Some(id)) {
+            return false;
         }
     }
     true
@@ -243,7 +261,24 @@ async fn is_imported(runtime: &dyn Runtime, archive: &std::path::Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::fake::FakeRuntime;
     use trireme_proto::api::core::v1::Secret;
+
+    #[tokio::test]
+    async fn an_unchanged_archive_takes_no_name_back() {
+        let directory = tempfile::tempdir().unwrap();
+        let (file, archive) = (directory.path().join("records"), directory.path().join("web.tar"));
+        let tags = |id: &str| Tags::from([("shop/web:1".to_owned(), id.to_owned())]);
+        PullRecords::open(file.clone()).note_archive(&archive, tags("old"));
+        let earlier = PullRecords::open(file).archive(&archive);
+        // A later import has given the name to another image.
+        let runtime = FakeRuntime::with_images(&["shop/web:1"]);
+        assert!(is_imported(&runtime, &tags("old"), &earlier).await);
+        assert!(!is_imported(&runtime, &tags("changed"), &earlier).await);
+        assert!(!is_imported(&runtime, &tags("old"), &Tags::new()).await);
+        runtime.remove_image("shop/web:1").await.unwrap();
+        assert!(!is_imported(&runtime, &tags("old"), &earlier).await);
+    }
 
     #[test]
     fn pull_secrets_count_once_and_are_limited() {
