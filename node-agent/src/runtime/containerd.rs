@@ -249,8 +249,7 @@ impl Containerd {
     #[must_use]
     pub fn runtime(&self) -> CriRuntime {
         CriRuntime::new(&self.config.socket(), &self.config.node)
-            .with_marker(Arc::clone(&self.marker))
-            .with_bundles(self.config.state().join(BUNDLES))
+            .with_own_containerd(Arc::clone(&self.marker), self.config.state().join(BUNDLES))
     }
 
     /// Starts containerd again whenever it does not respond, and rotates its log. Runs until it is dropped.

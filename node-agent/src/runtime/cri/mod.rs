@@ -61,9 +61,14 @@ pub struct CriRuntime {
     known: Mutex<Known>,
     commands: Commands,
     /// `None` for a runtime that the agent has not started: its layers can belong to other programs.
-    marker: Option<Arc<SyncMarker>>,
-    /// Directory of containerd's bundles. `None` for a runtime that the agent has not started.
-    bundles: Option<PathBuf>,
+    own: Option<OwnContainerd>,
+}
+
+/// Files of a containerd that the agent has started.
+struct OwnContainerd {
+    marker: Arc<SyncMarker>,
+    /// Directory of containerd's bundles.
+    bundles: PathBuf,
 }
 
 #[derive(Default)]
@@ -112,26 +117,20 @@ impl CriRuntime {
             images: ImageServiceClient::new(channel).max_decoding_message_size(limits::RUNTIME_ANSWER_MAX_BYTES),
             known: Mutex::new(Known::default()),
             commands: Commands::default(),
-            marker: None,
-            bundles: None,
+            own: None,
         }
     }
 
-    /// Makes pulls and imports record which layers are synced.
-    pub(super) fn with_marker(mut self, marker: Arc<SyncMarker>) -> Self {
-        self.marker = Some(marker);
-        self
-    }
-
-    /// Makes removals unmount what containerd leaves in this directory of bundles.
-    pub(super) fn with_bundles(mut self, bundles: PathBuf) -> Self {
-        self.bundles = Some(bundles);
+    /// Makes pulls and imports record which layers are synced, and removals unmount what containerd leaves in `bundles`.
+    pub(super) fn with_own_containerd(mut self, marker: Arc<SyncMarker>, bundles: PathBuf) -> Self {
+        self.own = Some(OwnContainerd { marker, bundles });
         self
     }
 
     /// Unmounts the root file systems of removed containers and sandboxes.
     async fn unmount_roots(&self, ids: Vec<String>) {
-        let Some(bundles) = self.bundles.clone() else { return };
+        let Some(own) = &self.own else { return };
+        let bundles = own.bundles.clone();
         // An unmount can wait for the disk.
         let _ = tokio::task::spawn_blocking(move || leftovers::unmount_roots(&bundles, &ids)).await;
     }
@@ -352,8 +351,8 @@ impl CriRuntime {
         &self,
         unpack: impl Future<Output = Result<bool, RuntimeError>>,
     ) -> Result<Result<(), RuntimeError>, RuntimeError> {
-        if let Some(marker) = &self.marker {
-            let (unpacked, synced) = marker.cover(unpack).await;
+        if let Some(own) = &self.own {
+            let (unpacked, synced) = own.marker.cover(unpack).await;
             return unpacked.map(|_| synced);
         }
         let is_new = unpack.await?;

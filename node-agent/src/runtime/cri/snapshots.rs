@@ -43,15 +43,15 @@ impl Layers for Snapshots {
 impl CriRuntime {
     /// Finishes the pulls and imports that an earlier agent has not synced. Call it before any other use of images.
     pub(in crate::runtime) async fn repair_images(&self) -> Result<(), RuntimeError> {
-        let Some(marker) = &self.marker else { return Ok(()) };
-        let Some(left) = marker.content().await else {
+        let Some(own) = &self.own else { return Ok(()) };
+        let Some(left) = own.marker.content().await else {
             return Ok(());
         };
         // Within one boot, the kernel still has the content of the files.
         if left.boot_id != boot_id() {
             self.remove_unsynced(&left.synced).await?;
         }
-        let (unpacked, synced) = marker.cover(self.unpack_again()).await;
+        let (unpacked, synced) = own.marker.cover(self.unpack_again()).await;
         unpacked.and(synced)
     }
 
