@@ -18,7 +18,7 @@ pub const LOG_SEGMENT_BYTES: u64 = 16 << 20;
 pub const LOG_ZERO_FILL_BYTES: usize = 1 << 20;
 /// Size of a page of the log files in bytes, as in the kernel.
 pub const LOG_PAGE_BYTES: usize = 4 << 10;
-/// Time to wait for another process to release the log, before opening it fails.
+/// Time to wait for another process to release the log or the data directory, before opening it fails.
 pub const LOG_LOCK_WAIT: Duration = Duration::from_secs(2);
 /// Buffer that the log's writer keeps between batches, in bytes.
 pub const LOG_WRITE_BUFFER_KEPT_BYTES: usize = 1 << 20;
@@ -158,8 +158,10 @@ pub const LINK_LOST_GRACE: Duration = Duration::from_secs(5);
 pub const RELAY_CATCH_UP: Duration = Duration::from_secs(1);
 /// Pause before a retry after a server replied that it is not the leader.
 pub const LEADER_RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// Time after which a follower without a reply counts as unreachable.
+/// Time after which a follower without a reply counts as unreachable. A large append also gets time for its transfer.
 pub const APPEND_TIMEOUT: Duration = Duration::from_millis(2_000);
+/// Speed of the slowest link on which replication must make progress, in bytes per second.
+pub const LINK_MIN_BYTES_PER_S: usize = 32 << 10;
 /// Number of consecutive heartbeat timeouts after which the connection is replaced.
 pub const HEARTBEAT_TIMEOUTS_BEFORE_RECONNECT: u32 = 5;
 /// Timeout for a membership change.
@@ -272,6 +274,7 @@ pub const ANNOUNCE_PERIOD: Duration = Duration::from_millis(500);
 pub const SHUTDOWN_DEADLINE: Duration = Duration::from_secs(5);
 
 const _: () = assert!(SNAPSHOT_LAG_ENTRIES > LOG_KEEP_ENTRIES);
+const _: () = assert!(((SNAPSHOT_CHUNK_BYTES / LINK_MIN_BYTES_PER_S) as u64) < SNAPSHOT_IDLE_TIMEOUT.as_secs());
 const _: () = assert!(SPACE_CRITICAL_BYTES < SPACE_LOW_BYTES && SPACE_ENOUGH_FACTOR > 1);
 const _: () = assert!(CONDITION_TIMEOUT.as_millis() < CONDITION_PERIOD.as_millis());
 const _: () =

@@ -68,8 +68,8 @@ pub(super) fn spawn(
     });
 }
 
-/// Requests to become a voter until this server is one. The leader does not wait for it, because that would block other
-/// membership changes.
+/// Requests to become a voter until this server is one. The leader waits only one round for each request, because other
+/// membership changes wait meanwhile.
 async fn become_voter(store: &Store) {
     let own = store.server_id();
     while !store.members().iter().any(|member| member.id == own && member.voter) {

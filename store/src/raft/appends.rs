@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use openraft::errors::RPCError;
@@ -51,11 +52,13 @@ pub(super) struct Call {
 struct Span {
     previous: Option<LogId>,
     last: Option<LogId>,
+    /// Time that the follower may take for the response, after that to the previous append.
+    timeout: Duration,
 }
 
 impl Span {
     fn answered(self, answer: proto::AppendResponse) -> Result<StreamAppendResult<TypeConfig>, WireError> {
-        let Self { previous, last } = self;
+        let Self { previous, last, .. } = self;
         match network::append_response(answer)? {
             AppendEntriesResponse::Conflict if previous.is_none() => Err(WireError::UnexpectedResponse(
                 "a conflict before the first entry of the log",
@@ -67,6 +70,15 @@ impl Span {
     }
 }
 
+/// Returns the whole seconds that `records` take on the slowest link.
+///
+/// A timeout discards what was transferred, so an append that gets too little time is sent again for ever. The pings of
+/// HTTP/2 find a dead connection earlier.
+fn transfer_time(records: &[Bytes]) -> Duration {
+    let bytes: usize = records.iter().map(Bytes::len).sum();
+    Duration::from_secs((bytes / limits::LINK_MIN_BYTES_PER_S) as u64)
+}
+
 /// Append pipeline to one follower.
 pub(super) struct AppendPipeline<C, S> {
     carrier: C,
@@ -76,9 +88,9 @@ pub(super) struct AppendPipeline<C, S> {
     call: Option<Call>,
     /// Requests in flight, in order.
     under_way: VecDeque<Span>,
-    /// Time that the follower may take for a response while requests are in flight.
+    /// Time that the follower may take for a response, without the transfer of the request.
     timeout: Duration,
-    /// End of that time.
+    /// End of the time for the oldest request in flight.
     deadline: Instant,
 }
 
@@ -131,7 +143,7 @@ where
                 Event::Response(Some(Ok(answer))) => return Some(self.answered(answer)),
                 Event::Response(Some(Err(status))) => CallError::Failed(status.to_string()),
                 Event::Response(None) => CallError::Failed("the follower has closed the append stream".into()),
-                Event::Timeout => CallError::Timeout(self.timeout),
+                Event::Timeout => CallError::Timeout(self.next_timeout()),
             };
             return Some(Err(self.carrier.failed(failure)));
         }
@@ -173,19 +185,30 @@ where
             Some(call) => call,
             None => self.call.insert(self.carrier.open(self.timeout).await?),
         };
+        let message = network::append_request(request);
+        let timeout = self.timeout + transfer_time(&message.entries);
         if self.under_way.is_empty() {
-            self.deadline = Instant::now() + self.timeout;
+            self.deadline = Instant::now() + timeout;
         }
-        self.under_way.push_back(Span { previous, last });
+        self.under_way.push_back(Span {
+            previous,
+            last,
+            timeout,
+        });
         // The channel has room for all requests in flight, so this fails only if the call has ended.
-        let sent = call.messages.try_send(network::append_request(request));
+        let sent = call.messages.try_send(message);
         sent.map_err(|_| CallError::Failed("the append stream is closed".into()))
+    }
+
+    /// Timeout of the oldest request in flight.
+    fn next_timeout(&self) -> Duration {
+        self.under_way.front().map_or(self.timeout, |span| span.timeout)
     }
 
     /// Handles the response to the oldest request in flight.
     fn answered(&mut self, answer: proto::AppendResponse) -> AppendResult {
-        self.deadline = Instant::now() + self.timeout;
         let span = self.under_way.pop_front();
+        self.deadline = Instant::now() + self.next_timeout();
         span.ok_or(WireError::UnexpectedResponse("a response without a request"))
             .and_then(|span| span.answered(answer))
             .map_err(|error| network::malformed(&error))
@@ -203,7 +226,7 @@ mod tests {
     use openraft::raft::StreamAppendError;
     use trireme_proto::peer::v1::append_response::Outcome;
 
-    use super::super::types::{LogEntry, Payload, Vote, log_id};
+    use super::super::types::{Command, LogEntry, Payload, Vote, log_id};
     use super::*;
 
     const PATIENCE: Duration = Duration::from_secs(2);
@@ -433,6 +456,34 @@ mod tests {
         tokio::time::advance(PATIENCE).await;
         let error = answers.next().await.unwrap().unwrap_err();
         assert!(matches!(error, RPCError::Timeout(_)), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_append_gets_time_for_a_slow_link() {
+        const TRANSFER: Duration = Duration::from_secs(10);
+        let (transport, requests, mut answers) = begin();
+        for index in 0..2 {
+            let command = Command(vec![0_u8; 10 * limits::LINK_MIN_BYTES_PER_S].into());
+            let mut large = append(index);
+            large.entries = vec![LogEntry::new(log_id(1, index), Payload::Normal(command))];
+            requests.send(large).unwrap();
+        }
+        requests.send(append(2)).unwrap();
+        assert_eq!(matching(&mut answers), None);
+        let mut follower = transport.follower().unwrap();
+        for index in 0..2 {
+            assert!(follower.take() > 0);
+            tokio::time::advance(TRANSFER).await;
+            assert_eq!(matching(&mut answers), None);
+            follower.accept();
+            assert_eq!(matching(&mut answers), Some(index));
+            assert_eq!(matching(&mut answers), None);
+        }
+        // The small append gets only the usual time.
+        let since = Instant::now();
+        let error = answers.next().await.unwrap().unwrap_err();
+        assert!(matches!(error, RPCError::Timeout(_)), "{error}");
+        assert!(since.elapsed() < TRANSFER);
     }
 
     #[tokio::test(start_paused = true)]

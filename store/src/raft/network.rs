@@ -178,15 +178,15 @@ impl Peer {
         }
     }
 
-    /// Asks how much of a snapshot the server has from an earlier transfer; 0 if it does not answer.
-    async fn received_bytes(&mut self, transfer_id: &str, timeout: Duration) -> u64 {
+    /// Asks how much of a snapshot the server has from an earlier transfer.
+    async fn received_bytes(&mut self, transfer_id: &str, timeout: Duration) -> Result<u64, CallError> {
         let transfer_id = transfer_id.to_owned();
         let asked = self.call(Purpose::Snapshot, timeout, |mut client| async move {
             client
                 .snapshot_progress(proto::SnapshotProgressRequest { transfer_id })
                 .await
         });
-        asked.await.map_or(0, |progress| progress.received_bytes)
+        asked.await.map(|progress| progress.received_bytes)
     }
 
     /// Sends entries or a heartbeat.
@@ -386,7 +386,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
             let what = "this server has no live snapshot to send";
             return Err(StreamingError::Unreachable(Unreachable::from_string(what)));
         };
-        let offset = self.peer.received_bytes(export.id(), limits::APPEND_TIMEOUT).await;
+        export.set_begun(self.peer.target);
+        // Without a response, openraft tries again. A start at offset 0 would discard all that the server has received.
+        let received = self.peer.received_bytes(export.id(), limits::APPEND_TIMEOUT).await;
+        let offset = received.map_err(|error| self.peer.rpc_error(RPCTypes::InstallSnapshot, error))?;
         if offset > 0 {
             tracing::info!(target = self.peer.target, offset, "resuming the transfer of a snapshot");
             self.snapshot_metrics.resumed.add(1);
@@ -394,7 +397,6 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let pieces = export
             .read_from(offset)
             .map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))?;
-        export.set_begun(self.peer.target);
         let header = proto::SnapshotHeader {
             vote: Some(wire::vote_to_wire(&vote)),
             last_log_id: snapshot.meta.last_log_id.map(wire::log_id_to_wire),
