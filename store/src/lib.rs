@@ -13,6 +13,7 @@ mod blocking;
 pub mod conformance;
 pub mod engine;
 mod faults;
+mod file_lock;
 pub mod flow_control;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
@@ -37,6 +38,7 @@ mod watch;
 pub use backup::{AsideState, Backup, BackupError, BackupFile, BackupHeader, BackupMember, CommittedEntry};
 #[cfg(feature = "faults")]
 pub use faults::{Failpoint, Planted, follow_failpoints};
+pub use file_lock::lock_in_time;
 pub use local::LocalKv;
 pub use raft::{
     CLUSTER_REPLACED, ConnectError, ForceNewClusterError, Identity, IdentityError, LogOpenError, Member, MemberNode,

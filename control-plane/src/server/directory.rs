@@ -21,7 +21,7 @@ use trireme_client::{
     join::join_in_place_of,
     token::{CaDigest, Token, TokenRole},
 };
-use trireme_store::limits::LOG_LOCK_WAIT;
+use trireme_store::lock_in_time;
 
 use super::{ServerConfig, Start, admin_access::update_kubeconfig};
 use crate::{
@@ -474,17 +474,11 @@ async fn lock(directory: &Path) -> Result<Option<File>, ServerDirectoryError> {
     let Ok(file) = File::open(directory) else {
         return Ok(None);
     };
-    match file.try_lock() {
-        Ok(()) => return Ok(Some(file)),
-        Err(TryLockError::Error(_)) => return Ok(None),
-        Err(TryLockError::WouldBlock) => {}
-    }
-    // The system call has no timeout, so a thread waits. If it gets the lock too late, it releases it.
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    std::thread::spawn(move || drop(sender.send(file.lock().map(|()| file))));
-    match tokio::time::timeout(LOG_LOCK_WAIT, receiver).await {
-        Ok(Ok(Ok(file))) => Ok(Some(file)),
-        _ => Err(ServerDirectoryError::InUse {
+    let locked = tokio::task::spawn_blocking(move || lock_in_time(file)).await;
+    match locked.unwrap_or(Err(TryLockError::WouldBlock)) {
+        Ok(file) => Ok(Some(file)),
+        Err(TryLockError::Error(_)) => Ok(None),
+        Err(TryLockError::WouldBlock) => Err(ServerDirectoryError::InUse {
             directory: directory.to_owned(),
         }),
     }

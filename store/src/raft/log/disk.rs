@@ -9,11 +9,11 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 
 use trireme_proto::files;
 
-use crate::limits;
+use crate::{limits, lock_in_time};
 
 /// Flat directory of files.
 pub(crate) trait Disk: Debug + Send + Sync + 'static {
@@ -58,52 +58,24 @@ pub(crate) struct FileDisk {
 
 pub(super) const LOCK_NAME: &str = "LOCK";
 
-/// Error while locking the directory.
-#[derive(Debug)]
-pub(crate) enum TakeError {
-    /// Another process has locked it and does not end.
-    InUse,
-    /// Error of the file system.
-    Io(io::Error),
-}
-
 impl FileDisk {
     /// Creates and locks the directory. Waits a little for a process that is ending.
-    pub(crate) fn take(path: &Path) -> Result<Self, TakeError> {
-        std::fs::create_dir_all(path).map_err(TakeError::Io)?;
+    pub(crate) fn take(path: &Path) -> Result<Self, TryLockError> {
+        std::fs::create_dir_all(path).map_err(TryLockError::Error)?;
         let lock = OpenOptions::new()
             .create(true)
             .truncate(false)
             .write(true)
             .open(path.join(LOCK_NAME))
-            .map_err(TakeError::Io)?;
-        let lock = match lock.try_lock() {
-            Ok(()) => lock,
-            Err(TryLockError::WouldBlock) => lock_in_time(lock)?,
-            Err(TryLockError::Error(error)) => return Err(TakeError::Io(error)),
-        };
+            .map_err(TryLockError::Error)?;
         Ok(Self {
             path: path.to_owned(),
-            _lock: lock,
+            _lock: lock_in_time(lock)?,
         })
     }
 
     fn sync_directory(&self) -> io::Result<()> {
         files::sync_directory(&self.path)
-    }
-}
-
-/// Waits for the lock of another process. A killed process keeps its lock until its pending disk operations are done.
-fn lock_in_time(lock: File) -> Result<File, TakeError> {
-    let (answer, answered) = mpsc::channel();
-    // The system call has no timeout, so another thread waits. If it gets the lock too late, it releases it.
-    std::thread::Builder::new()
-        .name("log-lock".to_owned())
-        .spawn(move || answer.send(lock.lock().map(|()| lock)))
-        .map_err(TakeError::Io)?;
-    match answered.recv_timeout(limits::LOG_LOCK_WAIT) {
-        Ok(locked) => locked.map_err(TakeError::Io),
-        Err(_) => Err(TakeError::InUse),
     }
 }
 
@@ -211,6 +183,8 @@ impl DiskFile for RealFile {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
+    use std::sync::mpsc;
+
     use super::*;
 
     #[test]

@@ -28,6 +28,7 @@ mod tests;
 mod writer;
 
 use std::fmt::Debug;
+use std::fs::TryLockError;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
@@ -38,7 +39,7 @@ use futures::Stream;
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
-use self::disk::{Disk, FileDisk, TakeError};
+use self::disk::{Disk, FileDisk};
 pub(crate) use self::read_only::ReadOnlyDisk;
 use self::recovery::{RecoverError, Recovered, recover};
 use self::segments::{Run, Segments};
@@ -160,8 +161,8 @@ impl LogStore {
     pub(crate) fn open(path: &Path, tail_bytes: usize) -> Result<Self, LogOpenError> {
         let shown = path.display().to_string();
         let disk = FileDisk::take(path).map_err(|error| match error {
-            TakeError::InUse => LogOpenError::InUse { path: shown.clone() },
-            TakeError::Io(source) => LogOpenError::Io {
+            TryLockError::WouldBlock => LogOpenError::InUse { path: shown.clone() },
+            TryLockError::Error(source) => LogOpenError::Io {
                 path: shown.clone(),
                 doing: "open the directory".into(),
                 source,
