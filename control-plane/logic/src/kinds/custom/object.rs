@@ -172,9 +172,9 @@ impl CustomObject {
         self.kind.info.subresources.contains(&STATUS)
     }
 
-    /// Replaces the status by that of another object.
-    fn set_status(&mut self, of: Option<&Self>) {
-        let status = of.and_then(|of| of.body.fields().get(STATUS));
+    /// Replaces the status by that among the fields of another object.
+    fn set_status(&mut self, of: &Map<String, Value>) {
+        let status = of.get(STATUS);
         if status == self.body.fields().get(STATUS) {
             return;
         }
@@ -331,7 +331,10 @@ impl Object for CustomObject {
 
     fn prepare_create(&mut self) {
         if self.has_status() {
-            self.set_status(None);
+            // Kubernetes drops the status, and adds its default whenever it reads the object.
+            let mut defaults = Map::new();
+            normalize(self.kind, &mut defaults);
+            self.set_status(&defaults);
         }
         self.metadata.generation = 1;
     }
@@ -343,7 +346,7 @@ impl Object for CustomObject {
             return;
         };
         if self.has_status() {
-            self.set_status(Some(old));
+            self.set_status(old.body.fields());
         }
         if self.body != old.body {
             self.metadata.generation = old.metadata.generation + 1;
@@ -356,7 +359,7 @@ impl Object for CustomObject {
         };
         let sent = self.clone();
         self.body = old.body.clone();
-        self.set_status(Some(&sent));
+        self.set_status(sent.body.fields());
     }
 
     fn prepare_part_update(&mut self, _part: &str, _old: &dyn Object) {}

@@ -132,6 +132,23 @@ fn the_status_belongs_to_its_subresource() {
 }
 
 #[test]
+fn a_new_object_has_the_default_status() {
+    let schema = json!({"type": "object", "properties": {"status": {
+        "type": "object", "default": {"observedGeneration": -1}, "properties": {"observedGeneration": {"type": "integer"}},
+    }}});
+    let version = json!({
+        "name": "v1", "served": true, "storage": true, "subresources": {"status": {}}, "schema": {"openAPIV3Schema": schema},
+    });
+    let kind = kind(&json!({"spec": {"versions": [version]}}));
+    for sent in [json!({}), json!({"status": {"observedGeneration": 1}})] {
+        let mut object = decoded(kind, &widget(sent));
+        object.prepare_create();
+        let read = kind.from_protobuf(object.to_protobuf()).expect("was stored");
+        assert_eq!(shown(&*read)["status"], json!({"observedGeneration": -1}));
+    }
+}
+
+#[test]
 fn values_are_validated_and_what_was_invalid_may_stay() {
     let kind = kind(&json!({}));
     let invalid = decoded(kind, &widget(json!({"spec": {"size": -1}})));
