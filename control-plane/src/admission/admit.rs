@@ -14,7 +14,7 @@ use trireme_logic::{
         PodAccount, PodSecurityPolicy, PriorityClasses, matching::Labels,
     },
     field_error::FieldErrors,
-    kind::KindInfo,
+    kind::{Kind, KindInfo},
     kinds::certificate_signing_request,
     object::{Object, ObjectKey},
     rbac::EscalationError,
@@ -25,6 +25,7 @@ use trireme_proto::api::{
     core::v1::{LimitRange, Namespace, ResourceQuota},
     meta::v1::ObjectMeta,
     node::v1::RuntimeClass,
+    rbac::v1::{ClusterRole, Role},
 };
 use trireme_store::kv::Revision;
 
@@ -541,7 +542,10 @@ pub(super) fn refuse_escalation(
         .check_escalation(identity.user_info(), object, old);
     checked.map_err(|error| match error {
         EscalationError::Forbidden(why) => ApiError::forbidden_object(object.info(), &object.metadata().name, why),
-        EscalationError::MissingRole { .. } => ApiError::not_found_other(error.to_string()),
+        EscalationError::MissingRole { resource, name } if resource == Role::INFO.plural => {
+            ApiError::not_found(&Role::INFO, &name)
+        }
+        EscalationError::MissingRole { name, .. } => ApiError::not_found(&ClusterRole::INFO, &name),
     })
 }
 

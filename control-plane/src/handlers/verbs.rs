@@ -5,6 +5,7 @@ use std::pin::{Pin, pin};
 use bytes::Bytes;
 use trireme_logic::{
     admission::{Operation, PodSecurityStandard},
+    kinds,
     patch::PatchType,
 };
 use trireme_proto::{
@@ -61,8 +62,8 @@ pub(crate) struct WriteOptions {
 }
 
 impl Written {
-    /// Adds the kind's and the namespace's warnings to those about the request. There are none about subresources. Notes the
-    /// outcome for the audit record.
+    /// Adds the kind's and the namespace's warnings to those about the request. A subresource gets only the warning of a
+    /// deprecated version. Notes the outcome for the audit record.
     async fn with_warnings(
         registry: &Registry,
         permit: &RequestPermit,
@@ -83,6 +84,7 @@ impl Written {
             }
             warnings.extend(object.warnings(before.map(|before| &**before)));
         }
+        warnings.extend(kinds::deprecation(permit.request().kind()).map(str::to_owned));
         permit.identity().note(|notes| warnings.extend(notes.take_warnings()));
         warnings.truncate(limits::WARNINGS_MAX);
         Ok(Self {

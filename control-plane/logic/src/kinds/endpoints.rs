@@ -65,10 +65,6 @@ impl Kind for Endpoints {
         }
     }
 
-    fn warnings(&self, _old: Option<&Self>) -> Vec<String> {
-        vec![DEPRECATION.into()]
-    }
-
     fn cells(&self, now: Time) -> Vec<String> {
         vec![addresses_cell(&self.subsets), age(metadata_of(self), now)]
     }

@@ -570,6 +570,7 @@ async fn nobody_grants_more_than_they_have() {
     for (role, code) in [("cluster-admin", 403), ("system:node", 403), ("none", 404)] {
         let (answered, answer) = eve.ask(&server, bindings, &binding(role, "most")).await;
         assert_eq!(answered, code, "{role}: {answer}");
+        assert!(code != 404 || answer["details"]["name"] == role, "{answer}");
     }
     let role =
         json!({"metadata": {"name": "all"}, "rules": [{"apiGroups": ["*"], "resources": ["*"], "verbs": ["*"]}]});

@@ -167,7 +167,6 @@ fn old_ways_are_warned_of() {
     }
     let first = |kind: &str, more: Value| stored(&example(kind, more)).warnings(None).first().cloned();
     for (kind, more, words) in [
-        ("Endpoints", json!({}), "EndpointSlice"),
         (
             "EndpointSlice",
             json!({"addressType": "FQDN"}),

@@ -48,7 +48,7 @@ fn version(name: &str, storage: bool, fields: &[&str]) -> Value {
         .map(|field| ((*field).to_owned(), json!({"type": "string"})))
         .collect();
     let schema = json!({"type": "object", "properties": {"spec": {"type": "object", "properties": fields}}});
-    json!({"name": name, "served": true, "storage": storage, "schema": {"openAPIV3Schema": schema},
+    json!({"name": name, "served": true, "storage": storage, "deprecated": !storage, "schema": {"openAPIV3Schema": schema},
         "selectableFields": [{"jsonPath": format!(".spec.{}", if storage { "host" } else { "address" })}]})
 }
 
@@ -99,7 +99,9 @@ async fn every_version_shows_all_objects() {
     let admin = Http::admin(&server);
     define(&admin, converter.client("/convert")).await;
     let mut watch = Frames::open(&admin, &format!("{OLDER}?watch=1"), JSON).await;
-    let made = admin.post(OLDER, &older("a", "web:80")).await.good().json();
+    let made = admin.post(OLDER, &older("a", "web:80")).await.good();
+    assert!(made.header("warning").contains("v1 Gate is deprecated"), "{made:?}");
+    let made = made.json();
     assert_eq!(
         (&made["apiVersion"], &made["spec"]),
         (&json!("example.com/v1"), &json!({"address": "web:80"}))
