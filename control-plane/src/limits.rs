@@ -858,8 +858,14 @@ pub const RECENT_EVENTS_MAX: usize = 4_096;
 /// Pause before a server reads its world from the store again after an error.
 pub const WORLD_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Size at which an assignment message is complete, in bytes. Agents accept 64 MiB.
-pub const ASSIGNMENTS_MESSAGE_BYTES: usize = 48 << 20;
+/// Size at which a message with assignments or network state is complete, in bytes. A larger assigned object has a message of its own.
+pub const FEED_MESSAGE_BYTES: usize = 16 << 10;
+/// Size of the pieces in which such messages are handed to the connection, in bytes.
+pub const FEED_PIECE_BYTES: usize = 2 * FEED_MESSAGE_BYTES;
+/// Maximum number of pieces of one call that the connection has not sent. Two calls fit into the reserve of a node.
+pub const FEED_PIECES_IN_FLIGHT: usize = 2;
+/// Maximum number of an agent's calls for assignments, and of those for the network state. A further one ends the oldest.
+pub const NODE_FEEDS_MAX: usize = 2;
 /// Maximum size of the ConfigMaps and Secrets of one namespace that a node receives, in bytes. Further ones come without content.
 pub const ASSIGNED_CONFIGURATION_BYTES: usize = 128 << 20;
 /// Size with which each of their keys counts beside its name and value, in bytes.
@@ -876,9 +882,6 @@ pub const API_SERVERS_PERIOD: Duration = Duration::from_secs(1);
 
 /// Number of status calls in a row that a server must miss to leave the endpoints of `kubernetes`.
 pub const API_SERVER_MISSED_CALLS: u32 = 3;
-
-/// Bytes of entries with which a message of network state ends; the rest of them follow in further messages.
-pub const NETWORK_MESSAGE_BYTES: usize = 4 << 20;
 
 /// Maximum number of texts and messages in the lists of one gRPC message. Each needs two bytes on the wire, and about a hundred in
 /// memory. The usage of [`USAGE_REPORT_PODS_MAX`] pods with 20 containers each fits.

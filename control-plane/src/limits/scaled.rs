@@ -38,6 +38,9 @@ pub(crate) const UNREAD_WATCHES_BYTES: Shares = Shares::new(256 << 20, 10 << 20,
     .growing()
     .reserving(64 << 10, 256);
 
+/// Large messages for nodes that stay encoded while they are sent, in bytes. One that does not fit is encoded again for each piece.
+pub(crate) const ENCODED_FEEDS_BYTES: Shares = Shares::new(32 << 20, 4 << 20, 8 << 20);
+
 /// Large WebSocket messages, in bytes.
 pub(crate) const WEBSOCKET_BYTES: Shares = Shares::new(64 << 20, 17 << 20, 17 << 20).reserving(256 << 10, 128);
 
@@ -264,6 +267,7 @@ mod tests {
             OPEN_WATCHES_BYTES,
             UNREAD_WATCHES_BYTES,
             WEBSOCKET_BYTES,
+            ENCODED_FEEDS_BYTES,
         ];
         for memory in [512 * MIB, 1_024 * MIB] {
             let all = |shares: &Shares| shares.together.at(memory) + shares.reserve.at(memory);
@@ -273,6 +277,12 @@ mod tests {
                 + stream_bytes * all(&POD_STREAMS);
             assert!(bytes as u64 <= memory / 10 * 7, "{bytes} of {memory}");
         }
+    }
+
+    #[test]
+    fn the_calls_of_an_agent_fit_into_its_reserve() {
+        let pieces = limits::FEED_PIECES_IN_FLIGHT * limits::FEED_PIECE_BYTES;
+        assert!(3 * limits::OPEN_REQUEST_BYTES + 2 * pieces < NODES_UNFINISHED_BYTES.at_most(usize::MAX).small);
     }
 
     #[test]

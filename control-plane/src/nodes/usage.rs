@@ -84,8 +84,10 @@ impl UsageReports {
         report.pods.truncate(USAGE_REPORT_PODS_MAX);
         let mut room = USAGE_REPORT_MAX_BYTES;
         // A pod with thousands of containers does not hide the pods after it.
-        report.pods.retain(|pod| {
-            let rest = room.checked_sub(pod.encoded_len());
+        report.pods.retain_mut(|pod| {
+            pod.containers.shrink_to_fit();
+            // An empty container takes far more memory than its encoding.
+            let rest = room.checked_sub(pod.encoded_len().max(size_of_val(pod.containers.as_slice())));
             room = rest.unwrap_or(room);
             rest.is_some()
         });
@@ -300,10 +302,13 @@ mod tests {
         let mut large = report(1);
         large.pods[0].name = "x".repeat(USAGE_REPORT_MAX_BYTES);
         large.pods.resize(2 * USAGE_REPORT_PODS_MAX, PodUsage::default());
+        large.pods[1]
+            .containers
+            .resize_with(USAGE_REPORT_MAX_BYTES / 8, Default::default);
         reports.record("a", large, now);
         let batch = reports.take_batch(None, now);
         let kept = batch[0].usage.as_ref().expect("a report");
-        assert_eq!(kept.pods.len(), USAGE_REPORT_PODS_MAX - 1);
+        assert_eq!(kept.pods.len(), USAGE_REPORT_PODS_MAX - 2);
         assert!(kept.pods.iter().all(|pod| pod.name.is_empty()));
     }
 }

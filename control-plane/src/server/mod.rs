@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use trireme_client::{Switcher, token::Token};
 use trireme_logic::{audit::AuditPolicy, network::settings::NetworkSettings};
-use trireme_proto::v1::{node_agent_server::NodeAgentServer, server_internal_server::ServerInternalServer};
+use trireme_proto::v1::server_internal_server::ServerInternalServer;
 use trireme_store::{MemberNode, OpenError, Store, StoreConfig, Timings, kv::Kv};
 
 pub use admin_access::new_admin_kubeconfig;
@@ -47,7 +47,7 @@ use crate::{
         AccountTokens, DrillService, EndpointConnector, HeldCertificates, KeysService, cluster::ClusterService,
     },
     leader::{self, LeaderMetrics, LeaderSettings, LoopContext},
-    limits::{NODE_MESSAGE_MAX_BYTES, READINESS_LAG},
+    limits::READINESS_LAG,
     nodes::{
         NodeTunnel, ResourceMetricsReader, WorldNodeObjects, forwarding,
         heartbeats::Heartbeats,
@@ -533,6 +533,7 @@ impl Server {
             environment,
         };
         let nodes = NodeAgentService {
+            feeds: Arc::default(),
             kv: self.kv.clone(),
             registry: self.registry.clone(),
             world: self.world.clone(),
@@ -561,7 +562,7 @@ impl Server {
             .add_service(keys.into_server())
             .add_service(BackupsService(self.backups.clone()).into_server())
             .add_service(drills.into_server())
-            .add_service(NodeAgentServer::new(nodes).max_decoding_message_size(NODE_MESSAGE_MAX_BYTES))
+            .add_service(nodes.into_server())
             .add_service(ServerInternalServer::new(internal))
     }
 

@@ -162,6 +162,15 @@ impl Held {
         Ok(())
     }
 
+    /// Counts `bytes` in all, unless more are counted already.
+    fn grow_to(&mut self, bytes: usize) -> Result<(), Status> {
+        if bytes > self.bytes {
+            self.take(bytes - self.bytes)
+        } else {
+            Ok(())
+        }
+    }
+
     fn give_back(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);
         self.budgets.0.iter().for_each(|budget| budget.give_back(bytes));
@@ -200,6 +209,8 @@ enum Messages {
     One,
     /// Frames of a log or of a stream into a pod. Each can wait for a slow reader, together with its unknown fields.
     Frames,
+    /// Any number in a call that a node keeps open. The decoder keeps the buffer of the largest, so that one counts until the end.
+    Lasting,
     /// Any number, each within the limit of the service.
     Many,
 }
@@ -208,9 +219,8 @@ impl Messages {
     fn of_call(path: &str) -> Self {
         match path.strip_prefix("/trireme.v1.") {
             Some("NodeAgent/SendLogs" | "NodeAgent/ServeStream" | "Resources/OpenStream") => Self::Frames,
-            Some(
-                "NodeAgent/Session" | "NodeAgent/Network" | "ServerInternal/OpenNodeStream" | "Upgrades/BeginUpgrade",
-            ) => Self::Many,
+            Some("NodeAgent/Session" | "NodeAgent/Network") => Self::Lasting,
+            Some("ServerInternal/OpenNodeStream" | "Upgrades/BeginUpgrade") => Self::Many,
             None if !path.starts_with("/grpc.health.") => Self::Many,
             _ => Self::One,
         }
@@ -237,6 +247,8 @@ pub(super) struct Paced {
     nesting: Option<Nesting>,
     /// Counter of the started message, if that is large.
     items: Option<ItemCounter>,
+    /// Received bytes of the newest gRPC message.
+    message_bytes: usize,
     held: Held,
     patience: Duration,
     /// Time by which the started message must be complete.
@@ -273,6 +285,7 @@ impl Paced {
             messages: Messages::of_call(head.uri.path()),
             nesting: Nesting::of_call(head.uri.path()),
             items: None,
+            message_bytes: 0,
             held: Held { budgets, bytes: 0 },
             patience,
             deadline: None,
@@ -340,7 +353,10 @@ impl Paced {
                     if *bytes == 0 {
                         // A message has started, so the one before it has been read.
                         self.deadline = None;
-                        self.held.give_back();
+                        self.message_bytes = 0;
+                        if self.messages != Messages::Lasting {
+                            self.held.give_back();
+                        }
                     }
                     let byte = data.get_u8();
                     if *bytes > 0 {
@@ -369,7 +385,8 @@ impl Paced {
                     }
                     data.advance(here);
                     *missing -= here;
-                    self.held.take(here)?;
+                    self.message_bytes += here;
+                    self.held.grow_to(self.message_bytes)?;
                 }
                 Place::Whole => {
                     self.held.take(data.len())?;
@@ -381,7 +398,7 @@ impl Paced {
             if self.place == (Place::Message { missing: 0 }) {
                 self.place = match self.messages {
                     Messages::One => Place::End,
-                    Messages::Frames | Messages::Many => Place::BETWEEN,
+                    Messages::Frames | Messages::Lasting | Messages::Many => Place::BETWEEN,
                 };
                 self.deadline = None;
             }
@@ -456,6 +473,20 @@ mod tests {
             }
         }
         assert_eq!(Messages::of_call("/grpc.health.v1.Health/Check"), Messages::One);
+    }
+
+    #[test]
+    fn the_largest_message_of_a_session_counts_until_it_ends() {
+        assert_eq!(Messages::of_call("/trireme.v1.NodeAgent/Session"), Messages::Lasting);
+        let node = Budget::new(100);
+        let budgets = Budgets([Budget::new(100), Arc::clone(&node)]);
+        let mut held = Held { budgets, bytes: 0 };
+        for bytes in [60, 100, 1] {
+            held.grow_to(bytes).expect("it fits");
+        }
+        assert!(node.slot().is_none());
+        drop(held);
+        assert!(node.slot_of(100).is_some());
     }
 
     #[test]

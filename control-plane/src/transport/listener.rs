@@ -513,6 +513,9 @@ async fn serve_requests(
             head.extensions.insert(sender.of_request());
             head.extensions.insert(counted.clone());
         }
+        if role == Role::Node {
+            head.extensions.insert(budgets.clone());
+        }
         let counted_head = allowance
             .clone()
             .map(|allowance| CountedHead::new(&mut head, &queue, allowance));

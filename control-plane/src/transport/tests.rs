@@ -47,7 +47,7 @@ use trireme_logic::{
 use trireme_proto::v1::{
     FetchLogs, LogsChunk, PortAction, ProxyAction, ReadAuditRequest, ReadAuditResponse, ResourceUsage,
     ServerStatusRequest, ServerStatusResponse, StreamChannel, StreamData, StreamFrame, StreamOutcome, StreamRequest,
-    UsageReport, node_agent_server::NodeAgentServer, stream_frame::Frame, stream_target::Action,
+    UsageReport, stream_frame::Frame, stream_target::Action,
 };
 use trireme_store::{Alarm, AlarmKind, Backup, LocalKv, Member, MemberNode, Role, StoreStatus, kv::Kv};
 
@@ -156,6 +156,7 @@ impl TestServer {
         let network = NetworkFeed::new();
         tokio::spawn(network.clone().follow(world.clone()));
         let agents = NodeAgentService {
+            feeds: Arc::default(),
             kv: kv.clone(),
             registry: registry.clone(),
             world,
@@ -188,7 +189,7 @@ impl TestServer {
         let resources = ResourcesService::new(registry, node, metrics, tokens);
         let routes = Routes::new(resources.into_server())
             .add_service(cluster.into_server())
-            .add_service(NodeAgentServer::new(agents));
+            .add_service(agents.into_server());
         let readiness: super::Readiness = {
             let ready = ready.clone();
             Arc::new(move || {

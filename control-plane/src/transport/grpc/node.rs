@@ -2,6 +2,8 @@
 //!
 //! Every call acts for the node that the caller's certificate names, and accesses only that node's objects (I6).
 
+mod feed;
+
 use std::{pin::Pin, sync::Arc};
 
 use bytes::Bytes;
@@ -32,18 +34,22 @@ use trireme_proto::{
         AssignedKind, AssignedObject, AssignmentsMessage, AssignmentsRequest, CreatePodTokenRequest,
         CreatePodTokenResponse, Heartbeat, Hello, NetworkMessage, NetworkRequest, PodStatusReport, ReportStatusRequest,
         ReportStatusResponse, SendLogsRequest, SendLogsResponse, SessionRequest, SessionResponse, StreamFrame, Welcome,
-        node_agent_server::NodeAgent, report_status_response::Outcome, session_request, session_response,
+        node_agent_server::{NodeAgent, NodeAgentServer},
+        report_status_response::Outcome,
+        session_request, session_response,
         stream_frame::Frame,
     },
     wire::check_messages,
 };
-use trireme_store::kv::Kv;
+use trireme_store::kv::{Kv, Revision};
 
+use self::feed::{Feed, FeedKey, Feeds, NodeAgentRoute};
+use super::resources::watch_wire::frame;
 use crate::{
-    auth::{Peer, Permit, Slot, caller_of},
+    auth::{Budget, Peer, Permit, Slot, caller_of},
     handlers::AccountTokens,
     limits::{
-        ASSIGNMENTS_DEBOUNCE, ASSIGNMENTS_MESSAGE_BYTES, NETWORK_MESSAGE_BYTES, NODE_HEARTBEAT_PERIOD,
+        ASSIGNMENTS_DEBOUNCE, FEED_MESSAGE_BYTES, NODE_HEARTBEAT_PERIOD, NODE_MESSAGE_MAX_BYTES, OPEN_REQUEST_BYTES,
         SESSION_COMMANDS_IN_FLIGHT, STATUS_REPORTS_CONCURRENT, STATUS_REPORTS_CONCURRENT_BYTES,
     },
     nodes::{
@@ -59,6 +65,7 @@ use crate::{
     pki::Authorities,
     registry::{ReadFrom, Registry, ReportOutcome, latest_revision, name_taken, world_cache::WorldCache},
     status::{ApiError, Reason},
+    transport::body::Budgets,
 };
 
 /// The service. Cloning it is cheap.
@@ -72,6 +79,8 @@ pub(crate) struct NodeAgentService {
     pub(crate) world: Arc<WorldCache>,
     /// Sessions of this server.
     pub(crate) sessions: Arc<NodeSessions>,
+    /// Open calls for assignments and the network state.
+    pub(crate) feeds: Arc<Feeds>,
     /// Latest heartbeats.
     pub(crate) heartbeats: Arc<Heartbeats>,
     /// Latest resource usage.
@@ -103,6 +112,7 @@ impl NodeAgent for NodeAgentService {
     ) -> Result<Response<Self::SessionStream>, Status> {
         let permit = node_permit(&request)?;
         let slot = self.admit_call(&permit)?;
+        let memory = feed::count(&budget_of(&request), OPEN_REQUEST_BYTES)?;
         let certificate = request
             .extensions()
             .get::<Peer>()
@@ -142,10 +152,8 @@ impl NodeAgent for NodeAgentService {
             service.sessions.close(&node, session);
             tracing::info!(node, session, "node disconnected");
         });
-        Ok(Response::new(holding(
-            slot,
-            ReceiverStream::new(outgoing).map(Ok).boxed(),
-        )))
+        let responses: Self::SessionStream = ReceiverStream::new(outgoing).map(Ok).boxed();
+        Ok(Response::new(holding(slot, holding(memory, responses))))
     }
 
     async fn assignments(
@@ -159,15 +167,9 @@ impl NodeAgent for NodeAgentService {
         let revision = latest_revision(&*self.kv).await?;
         self.world.wait_for(revision).await?;
         self.require_own_name(&permit)?;
-        let (sender, receiver) = mpsc::channel(1);
-        let service = self.clone();
-        tokio::spawn(async move {
-            if let Err(error) = service.stream_assignments(&permit, &sender).await {
-                // The agent repeats the call.
-                let _ = sender.send(Err(error.into())).await;
-            }
-        });
-        Ok(Response::new(holding(slot, ReceiverStream::new(receiver).boxed())))
+        let (key, service) = (feed_key(&permit, "Assignments")?, self.clone());
+        let work = move |feed: Feed| async move { service.stream_assignments(&permit, &feed).await };
+        Ok(self.respond_with_feed(key, slot, budget_of(&request), work)?)
     }
 
     async fn network(
@@ -180,13 +182,10 @@ impl NodeAgent for NodeAgentService {
         let revision = latest_revision(&*self.kv).await?;
         self.network.reached(revision).await;
         self.require_own_name(&permit)?;
-        let (sender, receiver) = mpsc::channel(1);
-        let service = self.clone();
-        tokio::spawn(async move { service.stream_network(request.into_inner(), &sender).await });
-        Ok(Response::new(holding(
-            slot,
-            ReceiverStream::new(receiver).map(Ok).boxed(),
-        )))
+        let (key, service) = (feed_key(&permit, "Network")?, self.clone());
+        let (budget, requests) = (budget_of(&request), request.into_inner());
+        let work = move |feed: Feed| async move { service.stream_network(&permit, requests, &feed).await };
+        Ok(self.respond_with_feed(key, slot, budget, work)?)
     }
 
     async fn report_status(
@@ -307,6 +306,27 @@ impl NodeAgent for NodeAgentService {
 }
 
 impl NodeAgentService {
+    /// Returns the service for the router.
+    pub(crate) fn into_server(self) -> NodeAgentRoute {
+        NodeAgentRoute(NodeAgentServer::new(self).max_decoding_message_size(NODE_MESSAGE_MAX_BYTES))
+    }
+
+    /// Returns a response with the messages that `work` sends. It keeps `slot`, and counts in `budget`.
+    fn respond_with_feed<T: Send + 'static, F>(
+        &self,
+        key: FeedKey,
+        slot: Slot,
+        budget: Arc<Budget>,
+        work: impl FnOnce(Feed) -> F,
+    ) -> Result<Response<Outgoing<T>>, ApiError>
+    where
+        F: Future<Output = Result<(), ApiError>> + Send + 'static,
+    {
+        let memory = feed::count(&budget, OPEN_REQUEST_BYTES)?;
+        let pieces = self.feeds.start(key, budget, work);
+        Ok(feed::respond(holding(slot, holding(memory, pieces))))
+    }
+
     /// Stores the node that an agent reports. Returns the uid of its object, once this server's world contains it.
     async fn register(&self, permit: &Permit, hello: &Hello) -> Result<String, ApiError> {
         let reported = [
@@ -539,12 +559,20 @@ fn has_pods_to_end(world: &World, node: &str) -> bool {
 
 impl NodeAgentService {
     /// Sends the whole network state, then its changes, until the agent hangs up. The agent may ask to hear when the state
-    /// covers a revision.
-    async fn stream_network(&self, mut requests: Streaming<NetworkRequest>, sender: &mpsc::Sender<NetworkMessage>) {
+    /// covers a revision. An agent receives nothing until its node is registered.
+    async fn stream_network(
+        &self,
+        permit: &Permit,
+        mut requests: Streaming<NetworkRequest>,
+        feed: &Feed,
+    ) -> Result<(), ApiError> {
+        let Some(mut wanted) = self.await_registration(permit, &mut requests).await? else {
+            return Ok(());
+        };
         let mut positions = self.network.positions();
         let mut position = None;
-        // The highest revision that the agent asked about, and whether it was told.
-        let (mut wanted, mut must_tell) = (0, false);
+        // True until the agent has heard of `wanted`, the highest revision that it asked about.
+        let mut must_tell = wanted > 0;
         loop {
             positions.borrow_and_update();
             let step = self.network.since(position);
@@ -552,28 +580,68 @@ impl NodeAgentService {
             if is_news {
                 must_tell &= step.revision < wanted;
                 position = Some(step.position);
-                for message in network_feed::messages(step, NETWORK_MESSAGE_BYTES) {
-                    if sender.send(message).await.is_err() {
-                        return;
-                    }
+                for message in network_feed::messages(step, FEED_MESSAGE_BYTES) {
+                    feed.send(&message).await?;
                 }
                 continue;
             }
             tokio::select! {
                 changed = positions.changed() => {
                     if changed.is_err() {
-                        return;
+                        return Ok(());
                     }
                 }
                 () = self.network.reached(wanted), if must_tell => {}
                 request = requests.message() => match request {
                     Ok(Some(request)) if request.revision > wanted => (wanted, must_tell) = (request.revision, true),
                     Ok(Some(_)) => {}
-                    Ok(None) | Err(_) => return,
+                    Ok(None) | Err(_) => return Ok(()),
                 },
             }
         }
     }
+
+    /// Waits until the caller's node exists. Returns the highest revision that the agent asked about meanwhile, or `None` if it hung up.
+    async fn await_registration(
+        &self,
+        permit: &Permit,
+        requests: &mut Streaming<NetworkRequest>,
+    ) -> Result<Option<Revision>, ApiError> {
+        let node = permit.require_node()?;
+        let wakeup = self.world.node_wakeup(node);
+        let mut wanted: Revision = 0;
+        loop {
+            // Subscribe before reading the world, so that no change is missed.
+            let changed = wakeup.notified();
+            if !self.world.read(|world| world.is_node_missing(node)) {
+                self.require_own_name(permit)?;
+                return Ok(Some(wanted));
+            }
+            tokio::select! {
+                () = changed => {}
+                request = requests.message() => match request {
+                    Ok(Some(request)) => wanted = wanted.max(request.revision),
+                    Ok(None) | Err(_) => return Ok(None),
+                },
+            }
+        }
+    }
+}
+
+/// Returns the limit of the node's unfinished messages. A caller that only acts as a node has none.
+fn budget_of<T>(request: &Request<T>) -> Arc<Budget> {
+    match request.extensions().get::<Budgets>() {
+        Some(Budgets([_, of_node])) => Arc::clone(of_node),
+        None => Budget::new(usize::MAX),
+    }
+}
+
+fn feed_key(permit: &Permit, method: &'static str) -> Result<FeedKey, ApiError> {
+    Ok(FeedKey {
+        node: permit.require_node()?.to_owned(),
+        installation: permit.identity().installation().map(str::to_owned),
+        method,
+    })
 }
 
 fn node_permit<T>(request: &Request<T>) -> Result<Permit, ApiError> {
@@ -592,11 +660,7 @@ async fn first_hello(incoming: &mut Streaming<SessionRequest>) -> Result<Option<
 impl NodeAgentService {
     /// Sends the full set, then differences, until the agent disconnects. While the node is deleted, only the agent
     /// that owned it receives its pods, because another agent may register the name next.
-    async fn stream_assignments(
-        &self,
-        permit: &Permit,
-        sender: &mpsc::Sender<Result<AssignmentsMessage, Status>>,
-    ) -> Result<(), ApiError> {
+    async fn stream_assignments(&self, permit: &Permit, feed: &Feed) -> Result<(), ApiError> {
         let (node, installation) = (permit.require_node()?, permit.identity().installation());
         let mut is_owner = false;
         let wakeup = self.world.node_wakeup(node);
@@ -618,13 +682,10 @@ impl NodeAgentService {
             });
             if let Some(difference) = sent.advance_to(current, complete) {
                 complete = false;
-                if !self.tell(difference, sender).await? {
-                    return Ok(());
-                }
+                self.tell(difference, feed).await?;
             }
             tokio::select! {
                 () = changed => {}
-                () = sender.closed() => return Ok(()),
                 () = self.leader_contact.lost() => {
                     return Err(ApiError::unavailable("this server cannot reach the leader"));
                 }
@@ -635,42 +696,66 @@ impl NodeAgentService {
     }
 
     /// Sends a difference. It contains the stored pods instead of the world's excerpts, and omits deleted ones, which
-    /// the next difference removes. Returns false if the agent has disconnected.
-    async fn tell(
-        &self,
-        difference: Difference,
-        sender: &mpsc::Sender<Result<AssignmentsMessage, Status>>,
-    ) -> Result<bool, ApiError> {
-        let mut messages = Messages::new(difference.revision, ASSIGNMENTS_MESSAGE_BYTES);
+    /// the next difference removes.
+    async fn tell(&self, difference: Difference, feed: &Feed) -> Result<(), ApiError> {
+        let revision = difference.revision;
+        let mut messages = Messages::new(revision, FEED_MESSAGE_BYTES);
         for (kind, object) in difference.upserts {
-            let whole = match kind {
-                AssignedKind::Pod => self.whole_pod(&*object).await?,
-                AssignedKind::ConfigMap
-                | AssignedKind::Secret
-                | AssignedKind::PersistentVolume
-                | AssignedKind::RemovedVolume
-                | AssignedKind::RuntimeClass
-                | AssignedKind::PersistentVolumeClaim
-                | AssignedKind::CsiDriver
-                | AssignedKind::VolumeAttachment
-                | AssignedKind::ResourceClaim
-                | AssignedKind::ClusterTrustBundle => Some(object.to_protobuf()),
+            let Some((assigned, version)) = self.assigned(kind, &*object).await? else {
+                continue;
             };
-            let Some(object) = whole else { continue };
-            let kind = kind as i32;
-            if let Some(message) = messages.add(AssignedObject { kind, object })
-                && sender.send(Ok(message)).await.is_err()
-            {
-                return Ok(false);
+            if assigned.object.len() > FEED_MESSAGE_BYTES {
+                let encoded = frame_of_one(revision, assigned)?;
+                let again = || self.frame_again(revision, kind, &*object, version);
+                feed.send_frame(encoded, again).await?;
+            } else if let Some(message) = messages.add(assigned) {
+                feed.send(&message).await?;
             }
         }
         let last = messages.finish(difference.complete, difference.removals);
-        Ok(sender.send(Ok(last)).await.is_ok())
+        feed.send(&last).await
     }
 
-    /// Reads the stored pod for an excerpt, possibly in a newer version. `None` if the pod is gone, cannot be decoded,
-    /// or was replaced by another with the same name.
-    async fn whole_pod(&self, excerpt: &dyn Object) -> Result<Option<Bytes>, ApiError> {
+    /// Encodes the message of a large object once more. Fails if the object is a pod that no longer has this version.
+    async fn frame_again(
+        &self,
+        revision: Revision,
+        kind: AssignedKind,
+        object: &dyn Object,
+        version: Option<Revision>,
+    ) -> Result<Bytes, ApiError> {
+        match self.assigned(kind, object).await? {
+            Some((assigned, found)) if found == version => frame_of_one(revision, assigned),
+            _ => Err(feed::changed_while_sent()),
+        }
+    }
+
+    /// Encodes an object for a node. A pod comes with the revision of its stored version. `None` if it is gone.
+    async fn assigned(
+        &self,
+        kind: AssignedKind,
+        object: &dyn Object,
+    ) -> Result<Option<(AssignedObject, Option<Revision>)>, ApiError> {
+        let whole = match kind {
+            AssignedKind::Pod => self.whole_pod(object).await?.map(|(pod, version)| (pod, Some(version))),
+            AssignedKind::ConfigMap
+            | AssignedKind::Secret
+            | AssignedKind::PersistentVolume
+            | AssignedKind::RemovedVolume
+            | AssignedKind::RuntimeClass
+            | AssignedKind::PersistentVolumeClaim
+            | AssignedKind::CsiDriver
+            | AssignedKind::VolumeAttachment
+            | AssignedKind::ResourceClaim
+            | AssignedKind::ClusterTrustBundle => Some((object.to_protobuf(), None)),
+        };
+        let kind = kind as i32;
+        Ok(whole.map(|(object, version)| (AssignedObject { kind, object }, version)))
+    }
+
+    /// Reads the stored pod for an excerpt and its revision, possibly in a newer version. `None` if the pod is gone, cannot be
+    /// decoded, or was replaced by another with the same name.
+    async fn whole_pod(&self, excerpt: &dyn Object) -> Result<Option<(Bytes, Revision)>, ApiError> {
         let permit = Permit::system("assignments", None);
         let (ops, key) = (excerpt.ops(), excerpt.key());
         let stored = match self.registry.get(&permit, ops, &key, ReadFrom::Anything).await {
@@ -687,8 +772,18 @@ impl NodeAgentService {
         // The node does not use them.
         pod.metadata_mut().managed_fields = Vec::new();
         let is_the_same = pod.metadata().uid == excerpt.metadata().uid;
-        Ok(is_the_same.then(|| pod.to_protobuf()))
+        Ok(is_the_same.then(|| (pod.to_protobuf(), stored.revision())))
     }
+}
+
+/// Encodes a message with one object. Further messages of the same difference follow it.
+fn frame_of_one(revision: Revision, object: AssignedObject) -> Result<Bytes, ApiError> {
+    frame(&AssignmentsMessage {
+        revision,
+        upserts: vec![object],
+        more: true,
+        ..AssignmentsMessage::default()
+    })
 }
 
 /// Passes a log on until it ends or its user has gone, also while it is quiet. Ending the call tells the agent to stop reading.
@@ -728,7 +823,7 @@ mod tests {
     #[test]
     fn the_reports_of_one_node_leave_seats_for_others() {
         use trireme_store::limits::{FLOW_SHARE, SEAT_BYTES, SYSTEM_SEATS};
-        let all = [crate::limits::NODE_MESSAGE_MAX_BYTES; crate::limits::NODE_CALLS_MAX].map(|bytes| {
+        let all = [NODE_MESSAGE_MAX_BYTES; crate::limits::NODE_CALLS_MAX].map(|bytes| {
             let report = PodStatusReport {
                 status: vec![0; bytes].into(),
                 ..PodStatusReport::default()

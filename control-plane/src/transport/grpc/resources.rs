@@ -3,7 +3,7 @@
 mod history;
 mod item;
 mod streams;
-mod watch_wire;
+pub(super) mod watch_wire;
 mod watching;
 
 use std::sync::Arc;

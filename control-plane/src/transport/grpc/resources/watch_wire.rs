@@ -97,7 +97,10 @@ where
     service.begin_watch(&request.map(|()| wanted)).await
 }
 
-fn answer(frames: BoxStream<'static, Result<Bytes, Status>>) -> http::Response<tonic::body::Body> {
+/// Returns the response of a call whose messages are encoded already.
+pub(in crate::transport::grpc) fn answer(
+    frames: BoxStream<'static, Result<Bytes, Status>>,
+) -> http::Response<tonic::body::Body> {
     let mut response = http::Response::new(tonic::body::Body::new(FramesBody(Some(frames))));
     let kind = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert(header::CONTENT_TYPE, kind);
@@ -105,7 +108,7 @@ fn answer(frames: BoxStream<'static, Result<Bytes, Status>>) -> http::Response<t
 }
 
 /// Encodes a message with its prefix.
-pub(super) fn frame(message: &impl Message) -> Result<Bytes, ApiError> {
+pub(in crate::transport::grpc) fn frame(message: &impl Message) -> Result<Bytes, ApiError> {
     let length = message.encoded_len();
     let stated = u32::try_from(length).map_err(|_| ApiError::internal("a message has more than 4 GiB"))?;
     let mut frame = Vec::with_capacity(HEAD_BYTES + length);
