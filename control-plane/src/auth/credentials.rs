@@ -45,6 +45,16 @@ impl Credentials {
         self.expires_at.is_some_and(|end| end <= now)
     }
 
+    /// Refuses credentials after what they depend on was deleted.
+    pub(super) fn require_valid(&self) -> Result<(), ApiError> {
+        if self.is_valid.as_ref().is_some_and(|is_valid| !is_valid()) {
+            return Err(ApiError::unauthorized(
+                "the caller's credentials are not valid any more",
+            ));
+        }
+        Ok(())
+    }
+
     /// Does some work until they expire; `None` if it is not complete by then. `now` is in seconds since 1970.
     pub(crate) async fn while_valid<T>(&self, now: i64, work: impl Future<Output = T>) -> Option<T> {
         // A resumed TLS session can begin with an expired certificate.
@@ -90,8 +100,8 @@ pub(super) async fn permission_lost(
             if let Some(error) = refusal(&identity) {
                 return error;
             }
-            if credentials.is_valid.as_ref().is_some_and(|is_valid| !is_valid()) {
-                return ApiError::unauthorized("the caller's credentials are not valid any more");
+            if let Err(error) = credentials.require_valid() {
+                return error;
             }
             let check = async {
                 if must_be_checked {

@@ -155,7 +155,23 @@ impl Permit {
         }
     }
 
-    /// Returns the same moment for a request with several parts that must end.
+    /// Checks the caller's credentials and permission again, with the state of `revision`.
+    pub(crate) async fn confirm_at(&self, revision: Revision) -> Result<(), ApiError> {
+        let identity = &self.identity;
+        identity.authorizer().reach(revision).await;
+        identity.credentials().require_valid()?;
+        match &self.scope {
+            Scope::Request(info) if reason_for(identity, info, &self.selected).is_none() => {
+                Err(forbidden_request(identity, info))
+            }
+            Scope::Node if node_name_of(identity) == Some(NodeName::Taken) => Err(ApiError::forbidden(format!(
+                "the node name of {identity} belongs to another installation of the agent"
+            ))),
+            Scope::Request(_) | Scope::Node | Scope::System => Ok(()),
+        }
+    }
+
+    /// Returns the moment of [`lost`](Self::lost) for a request with several parts that must end.
     pub(crate) fn end(&self, now: Time) -> PermissionEnd {
         PermissionEnd::at(self.lost(now.seconds))
     }

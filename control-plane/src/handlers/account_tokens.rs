@@ -30,7 +30,7 @@ use crate::{
     environment::Environment,
     limits::PERMISSIONS_WAIT,
     pki::{InvalidIssuedToken, InvalidToken, TokenKeyError, TokenKeys, TokenWebhookError},
-    registry::{Registry, latest_revision, world_cache::WorldCache},
+    registry::{Contact, Registry, latest_revision, world_cache::WorldCache},
     status::ApiError,
 };
 
@@ -284,7 +284,9 @@ impl AccountTokens {
             audiences,
             issuer: &issuer,
         };
-        if let Ok(account) = self.world.read(|world| request.account(world)) {
+        if Contact::of(&*self.kv).check_current().is_ok()
+            && let Ok(account) = self.world.read(|world| request.account(world))
+        {
             return Ok(account);
         }
         self.catch_up().await?;
@@ -301,6 +303,7 @@ impl AccountTokens {
         permit: &RequestPermit,
         request: TokenRequest,
     ) -> Result<TokenRequest, ApiError> {
+        Contact::of(&*self.kv).confirm(&*self.kv, permit).await?;
         let key = permit.request().key();
         if let Some(node) = permit.identity().node_name() {
             let spec = request.spec.clone().unwrap_or_default();

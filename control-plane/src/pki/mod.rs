@@ -43,6 +43,7 @@ pub(crate) use token_issuers::{LoginCode, LoginError};
 pub use token_keys::{InvalidToken, TokenKeyError, TokenKeys};
 pub use token_webhook::TokenWebhookConfig;
 pub(crate) use token_webhook::{TokenWebhook, TokenWebhookError};
+pub(crate) use tokens::token_expiry;
 pub use tokens::{NewToken, TokenError, TokenStore, TokenSummary};
 pub use trireme_client::token::{CaDigest, Token, TokenRole};
 pub(crate) use webhook_tls::{aggregated_client_config, failure_of_tls, webhook_client_config};

@@ -213,7 +213,7 @@ impl TokenStore {
     /// [`TokenError::NoSuchId`], [`TokenError::Store`].
     pub async fn revoke(&self, id: &str) -> Result<(), TokenError> {
         loop {
-            let Some((mut stored, revision)) = self.read(id).await? else {
+            let Some((mut stored, revision)) = read(&*self.kv, id).await? else {
                 return Err(TokenError::NoSuchId(id.to_owned()));
             };
             if stored.revoked {
@@ -240,7 +240,7 @@ impl TokenStore {
             });
         }
         let unknown = TokenError::Unknown { role: wanted };
-        let Some((stored, _)) = self.read(&token.id).await? else {
+        let Some((stored, _)) = read(&*self.kv, &token.id).await? else {
             return Err(unknown);
         };
         // Without the secret, a caller learns nothing about a token.
@@ -297,16 +297,6 @@ impl TokenStore {
         }
     }
 
-    async fn read(&self, id: &str) -> Result<Option<(StoredToken, i64)>, TokenError> {
-        let request = RangeRequest::latest(KeyRange::key(key(id)));
-        let answer = self.kv.range(request, Consistency::Linearizable).await?;
-        Ok(answer
-            .kvs
-            .first()
-            .and_then(decode)
-            .map(|(_, stored, revision)| (stored, revision)))
-    }
-
     async fn read_all(&self) -> Result<Vec<(String, StoredToken, i64)>, TokenError> {
         let mut found = Vec::new();
         let mut pages = RangePages::new(&*self.kv, KeyRange::prefix(PREFIX), Consistency::Linearizable);
@@ -315,6 +305,22 @@ impl TokenStore {
         }
         Ok(found)
     }
+}
+
+/// Returns the expiry of a token, in seconds since 1970; `None` if the token was revoked or is forgotten.
+pub(crate) async fn token_expiry(kv: &dyn Kv, id: &str) -> Result<Option<i64>, KvError> {
+    let found = read(kv, id).await?;
+    Ok(found.and_then(|(stored, _)| (!stored.revoked).then_some(stored.expires_at_seconds)))
+}
+
+async fn read(kv: &dyn Kv, id: &str) -> Result<Option<(StoredToken, i64)>, KvError> {
+    let request = RangeRequest::latest(KeyRange::key(key(id)));
+    let answer = kv.range(request, Consistency::Linearizable).await?;
+    Ok(answer
+        .kvs
+        .first()
+        .and_then(decode)
+        .map(|(_, stored, revision)| (stored, revision)))
 }
 
 fn key(id: &str) -> Bytes {

@@ -21,6 +21,7 @@ mod create;
 mod definition;
 mod delete;
 mod delete_collection;
+mod enrolment;
 mod event;
 mod evict;
 mod existing_pods;
@@ -76,6 +77,7 @@ use trireme_store::kv::{Compare, CompareResult, CompareTarget, KeyRange, Kv, Op,
 pub use ahead::ListAhead;
 pub use apply::{AppliedObject, ApplyRequest};
 pub use change::Changed;
+pub(crate) use contact::Contact;
 pub use delete::{DeleteOptions, Deleted, Propagation};
 pub(crate) use event::new_event;
 pub use evict::Eviction;
@@ -104,7 +106,6 @@ use crate::{
     webhooks::WebhookClient,
 };
 use admission_rules::AdmissionRules;
-use contact::Contact;
 use converter_health::ConverterCalls;
 use policy::PolicyCache;
 use shared_events::SharedEvents;
@@ -198,6 +199,7 @@ impl Registry {
     }
 
     async fn commit(&self, permit: &Permit, txn: Txn) -> Result<TxnResponse, ApiError> {
+        self.contact.confirm(&*self.kv, permit).await?;
         let level = permit.requester(0).level;
         let response = timed("commit_ms", self.kv.txn_in(level, txn, permit.fence())).await?;
         record("revision", || response.revision);

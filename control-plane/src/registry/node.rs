@@ -258,18 +258,27 @@ impl Registry {
                 "node \"{name}\" may not write the node \"{reported_name}\""
             )));
         }
+        let is_enrolled = self.check_enrolment(permit.identity()).await?;
+        let stored = self.store_node(permit, &name, node).await?;
+        if is_enrolled {
+            self.finish_enrolment(permit.identity()).await?;
+        }
+        Ok(stored)
+    }
+
+    async fn store_node(&self, permit: &Permit, name: &str, node: &Node) -> Result<Stored, ApiError> {
         // Another session of the node can create the object before a create, or a user can delete it before an update.
         for _ in 0..2 {
-            match self.refresh_node(permit, &name, node).await {
+            match self.refresh_node(permit, name, node).await {
                 Err(error) if error.reason() == Reason::NotFound => {}
                 other => return other,
             }
-            match self.create_node(permit, &name, node).await {
+            match self.create_node(permit, name, node).await {
                 Err(error) if error.reason() == Reason::AlreadyExists => {}
                 other => return other,
             }
         }
-        self.refresh_node(permit, &name, node).await
+        self.refresh_node(permit, name, node).await
     }
 
     async fn create_node(&self, permit: &Permit, name: &str, reported: &Node) -> Result<Stored, ApiError> {
@@ -288,8 +297,7 @@ impl Registry {
         self.create(&permit, Decoded::internal(Box::new(node)), false).await
     }
 
-    /// Refuses a new node if `most` nodes exist. Nodes that register at the same time can exceed the limit.
-    pub(super) async fn require_room_for_node(&self, most: usize) -> Result<(), ApiError> {
+    pub(super) async fn count_nodes(&self) -> Result<u64, ApiError> {
         let request = RangeRequest {
             count_only: true,
             ..RangeRequest::latest(KeyRange::prefix(kinds::namespace_prefix(
@@ -298,7 +306,12 @@ impl Registry {
             )))
         };
         let applied = Consistency::AtLeast(self.kv.applied_revision());
-        let count = self.bounded_range(request, applied).await?.count.unwrap_or(0);
+        Ok(self.bounded_range(request, applied).await?.count.unwrap_or(0))
+    }
+
+    /// Refuses a new node if `most` nodes exist. Nodes that register at the same time can exceed the limit.
+    pub(super) async fn require_room_for_node(&self, most: usize) -> Result<(), ApiError> {
+        let count = self.count_nodes().await?;
         if count < most as u64 {
             return Ok(());
         }
@@ -358,7 +371,7 @@ impl Registry {
     /// `Forbidden`.
     pub async fn require_registered_node(&self, agent: &Identity) -> Result<(), ApiError> {
         match self.read_node(agent.name(), Consistency::Linearizable).await? {
-            Some(node) if belongs_to(&node, agent.installation()) => Ok(()),
+            Some(node) if belongs_to(&node, agent.installation()) => self.check_enrolment(agent).await.map(drop),
             Some(_) => Err(name_taken(agent.name())),
             None => Err(ApiError::forbidden(format!(
                 "node \"{}\" is not registered in this cluster any more",

@@ -50,22 +50,24 @@ impl ClusterService {
             )));
         }
         match token.role {
-            TokenRole::Node => self.join_node(&request).await,
+            TokenRole::Node => self.join_node(&request, &token.id).await,
             TokenRole::Server => self.join_server(request).await,
         }
     }
 
     /// Issues a certificate for a node name that no other agent installation has registered. Two new agents can both
     /// receive one; the name then belongs to the first that registers.
-    async fn join_node(&self, request: &JoinRequest) -> Result<JoinResponse, ApiError> {
+    async fn join_node(&self, request: &JoinRequest, token_id: &str) -> Result<JoinResponse, ApiError> {
         let served = release::own().serves_agent(&release::or_first(request.release.as_ref()));
         served.map_err(|why| ApiError::conflict_other(format!("this agent {why}")))?;
         let installation = installation_id(&request.installation);
-        self.registry
-            .require_free_node_name(&request.name, installation.as_deref())
-            .await?;
-        let profile = Profile::node(request.name.as_str()).of_installation(installation);
+        let profile = Profile::node(request.name.as_str()).of_installation(installation.clone());
+        // Issue the certificate first, so that a failure leaves no record behind.
         let certificate_pem = self.issue(&profile, &request.csr_pem)?;
+        let most = limits::scaled::nodes_max();
+        self.registry
+            .enrol_node(&request.name, installation.as_deref(), token_id, most)
+            .await?;
         Ok(JoinResponse {
             certificate_pem,
             ca_certificate_pem: self.authorities.present().trusted_pem.clone(),

@@ -15,7 +15,8 @@ use super::{
 };
 use crate::{
     admission::admit::{AdmissionContext, QuotaState},
-    registry::DeleteOptions,
+    auth::Credentials,
+    registry::{DeleteOptions, ReportOutcome},
 };
 
 /// A replica that stays at a revision until a linearizable read brings it up to date. Its watchers stay behind.
@@ -344,4 +345,22 @@ async fn a_server_that_is_cut_off_serves_no_old_state_and_ends_its_watches() {
 
     pair.lag.contact.send_replace(true);
     assert_eq!(get(ReadFrom::Anything).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_is_cut_off_checks_a_permit_again_before_a_write() {
+    let pair = Pair::new().await;
+    let uid = nodes::bound_pod(&pair.current, "web", "n1").await;
+    let (key, running) = (in_default("web"), nodes::status("Running"));
+    let valid = node_permit("n1");
+    let ended = Credentials::default().provided_that(|| false);
+    let revoked = Permit::node(valid.identity().clone().proven_by(ended)).expect("a node");
+
+    pair.lag.contact.send_replace(false);
+    let registry = &pair.behind;
+    let refused = registry.update_pod_status(&revoked, &key, &uid, &running, false).await;
+    assert_eq!(refused.expect_err("refused").reason(), Reason::Unauthorized);
+    // The replica catches up, as after a long election.
+    let stored = registry.update_pod_status(&valid, &key, &uid, &running, false).await;
+    assert_eq!(stored.expect("stored"), ReportOutcome::Stored);
 }

@@ -12,8 +12,8 @@ use trireme_proto::{
         meta::v1::ObjectMeta,
     },
     v1::{
-        AssignmentsMessage, AssignmentsRequest, Hello, JoinRole, PodStatusReport, ReportStatusRequest, SessionRequest,
-        SessionResponse, session_request,
+        AssignmentsMessage, AssignmentsRequest, Hello, JoinRole, PodStatusReport, ReportStatusRequest,
+        RevokeTokenRequest, SessionRequest, SessionResponse, session_request,
     },
 };
 
@@ -214,4 +214,51 @@ async fn agents_are_sent_away_while_the_leader_hears_nothing_from_their_server()
     assert!(next(&mut session.responses).await.is_none(), "the session ends");
     let ended = tokio::time::timeout(DEADLINE, assignments.message()).await;
     assert_eq!(ended.expect("in time").expect_err("an error").code(), Code::Unavailable);
+}
+
+async fn revoke(server: &TestServer, token_id: &str) {
+    let admin = server.admin();
+    let (mut stub, _) = admin.cluster().await.expect("connected");
+    let request = RevokeTokenRequest {
+        id: token_id.to_owned(),
+    };
+    stub.revoke_token(request).await.expect("revoked");
+}
+
+#[tokio::test]
+async fn a_revoked_token_stops_only_the_agents_that_have_not_registered() {
+    let server = TestServer::start().await;
+    let token = make_token(&server, JoinRole::Node).await;
+    let mut agents = Vec::new();
+    for name in ["early", "late"] {
+        let joined = join(params(&server, token.clone(), name)).await.expect("joined");
+        agents.push(Agent {
+            name: name.to_owned(),
+            client: server.client_as(&joined.ca_pem, Some(joined.identity)),
+        });
+    }
+    let _session = agents[0].register().await.expect("registered");
+    revoke(&server, &token.id).await;
+    let _again = agents[0].register().await.expect("registered");
+    let refused = agents[1].register().await.err().expect("refused");
+    assert_eq!(refused.code(), Code::PermissionDenied);
+    assert!(refused.message().contains("was revoked"), "{refused}");
+}
+
+#[tokio::test]
+async fn names_that_have_not_registered_count_as_nodes() {
+    let server = TestServer::start().await;
+    let first = make_token(&server, JoinRole::Node).await;
+    let second = make_token(&server, JoinRole::Node).await;
+    let registered = Agent::join(&server, "n0", "n0").await.expect("joined");
+    let _session = registered.register().await.expect("registered");
+    let registry = Registry::start(server.kv.clone(), server.environment.clone());
+    let most = Some(3);
+    for (name, fits) in [("n1", true), ("n2", true), ("n3", false), ("n1", true)] {
+        let outcome = registry.enrol_node(name, Some(name), &first.id, most).await;
+        assert_eq!(outcome.is_ok(), fits, "{name}");
+    }
+    assert!(registry.enrol_node("n3", None, &second.id, most).await.is_err());
+    revoke(&server, &first.id).await;
+    assert!(registry.enrol_node("n3", None, &second.id, most).await.is_ok());
 }
