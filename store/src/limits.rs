@@ -170,8 +170,10 @@ pub const MEMBERSHIP_DEADLINE: Duration = Duration::from_secs(30);
 pub const MEMBER_TEXT_BYTES_MAX: usize = 512;
 /// Maximum number of servers in a cluster, including learners.
 pub const MEMBERS_MAX: usize = 64;
-/// Time within which a learner must get the rest of the log to be promoted.
-pub const PROMOTE_ROUND: Duration = Duration::from_millis(ELECTION_TIMEOUT_MAX_MS);
+/// Longest round trip to a learner that may be promoted, in percent of the heartbeat period. A heartbeat times out at 75.
+pub const ROUND_TRIP_MAX_PERCENT: u64 = 65;
+/// Minimum number of attempts to measure that round trip. The first one can include a handshake.
+pub const ROUND_TRIP_ATTEMPTS: u32 = 5;
 /// Maximum lag, in log entries, of a server that has caught up after a snapshot.
 pub const CAUGHT_UP_LAG_ENTRIES: u64 = 1_000;
 

@@ -1,8 +1,10 @@
 //! Tests of a cluster of three stores: writes, reads, elections, restarts, snapshots, membership and fences.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::support::{Cluster, count, create, get, put, read, revision, write, write_again, write_fenced};
+use crate::support::proxy::{Proxies, Rule};
+use crate::support::{Cluster, Setup, count, create, get, put, read, revision, write, write_again, write_fenced};
 use trireme_store::kv::{
     Compare, CompareResult, CompareTarget, Consistency, KeyRange, Kv, KvError, Op, OpResponse, RangeRequest, Txn,
     WatchRequest,
@@ -300,6 +302,26 @@ async fn a_learner_that_lacks_one_entry_is_not_promoted() {
     let promoted = cluster.store(1).promote_ready(learner).await;
     assert!(matches!(promoted, Err(MembershipError::Refused(_))), "{promoted:?}");
     write(&cluster.store(1), put("/later", "x")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_that_is_too_far_away_for_heartbeats_is_not_promoted() {
+    let proxies = Proxies::new();
+    let connector = proxies.clone();
+    let setup = Setup {
+        network: Some(Arc::new(move |_| connector.clone())),
+        ..Setup::default()
+    };
+    let mut cluster = Cluster::start_as(1, setup).await;
+    let learner = cluster.join().await;
+    write(&cluster.store(learner), put("/from-learner", "x")).await;
+    cluster.wait_until_equal().await;
+    let period = Duration::from_millis(cluster.config(1).timings.heartbeat_period_ms);
+    proxies.route(learner).set(Rule::Delay(period));
+    let refusal = cluster.store(1).promote_ready(learner).await.unwrap_err();
+    assert!(refusal.to_string().contains("--heartbeat-period-ms"), "{refusal}");
+    proxies.route(learner).set(Rule::Pass);
+    cluster.store(1).promote(learner).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

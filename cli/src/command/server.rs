@@ -134,14 +134,14 @@ pub(crate) struct ServerArgs {
     /// Do not start before this time, in milliseconds since 1970; a server sets it when a drill kills it
     #[arg(long, env = trireme_control_plane::DOWN_UNTIL_VARIABLE, hide = true, value_name = "MS")]
     down_until_ms: Option<i64>,
-    /// Period of the leader's heartbeats
-    #[arg(long, hide = true, value_name = "MS")]
+    /// Period of the leader's heartbeats; at least twice the round trip between servers (default: 100)
+    #[arg(long, value_name = "MS")]
     heartbeat_period_ms: Option<u64>,
-    /// Minimum time without a heartbeat before an election
-    #[arg(long, hide = true, value_name = "MS")]
+    /// Minimum time without a heartbeat before an election; 4 heartbeat periods are good (default: 400)
+    #[arg(long, value_name = "MS")]
     election_timeout_min_ms: Option<u64>,
-    /// Maximum time without a heartbeat before an election
-    #[arg(long, hide = true, value_name = "MS")]
+    /// Maximum time without a heartbeat before an election; 7 heartbeat periods are good (default: 700)
+    #[arg(long, value_name = "MS")]
     election_timeout_max_ms: Option<u64>,
     #[cfg(feature = "faults")]
     #[command(flatten)]

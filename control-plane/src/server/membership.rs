@@ -4,7 +4,7 @@ use std::{path::PathBuf, pin::pin, sync::Arc};
 
 use tokio::{task::JoinSet, time::MissedTickBehavior};
 use trireme_logic::network::{settings::NetworkSettings, well_known};
-use trireme_store::{Member, Store};
+use trireme_store::{Member, MembershipError, Store};
 
 use super::{
     Server, ServerError,
@@ -72,11 +72,17 @@ pub(super) fn spawn(
 /// membership changes wait meanwhile.
 async fn become_voter(store: &Store) {
     let own = store.server_id();
+    let mut last_refusal = String::new();
     while !store.members().iter().any(|member| member.id == own && member.voter) {
-        if let Err(error) = store.promote_ready(own).await {
-            tracing::debug!(error = %ApiError::from(error), "not a voter yet; retrying");
-            tokio::time::sleep(PROMOTION_RETRY).await;
+        match store.promote_ready(own).await {
+            Ok(()) => continue,
+            Err(MembershipError::Refused(reason)) if reason != last_refusal => {
+                tracing::info!(reason, "not a voter yet; retrying");
+                last_refusal = reason;
+            }
+            Err(error) => tracing::debug!(error = %ApiError::from(error), "not a voter yet; retrying"),
         }
+        tokio::time::sleep(PROMOTION_RETRY).await;
     }
 }
 

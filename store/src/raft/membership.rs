@@ -245,12 +245,13 @@ impl Node {
             Change::Promote(id) | Change::PromoteReady(id) => match view.member(*id) {
                 None => refuse(format!("server {id} is not a member")),
                 Some(member) if member.voter => Ok(*id),
-                Some(_) => {
+                Some(member) => {
                     let patience = match change {
                         Change::PromoteReady(_) => Duration::ZERO,
                         _ => limits::MEMBERSHIP_DEADLINE,
                     };
                     self.wait_until_caught_up(*id, patience).await?;
+                    self.wait_until_near(member, patience).await?;
                     self.commit_change(*id, ChangeMembers::AddVoterIds(BTreeSet::from([*id])))
                         .await
                 }
@@ -328,6 +329,28 @@ impl Node {
         }
     }
 
+    /// Waits until the learner responds in time for a heartbeat. openraft discards a later response, so such a voter would
+    /// never confirm the leader.
+    async fn wait_until_near(&self, learner: &Member, patience: Duration) -> Result<(), LeaderError> {
+        let most_ms = self.config.timings.heartbeat_period_ms * limits::ROUND_TRIP_MAX_PERCENT / 100;
+        let deadline = Instant::now() + patience;
+        for attempt in 1.. {
+            let asked = tokio::time::timeout(Duration::from_millis(most_ms), self.ask_condition(learner));
+            if matches!(asked.await, Ok(Some(_))) {
+                return Ok(());
+            }
+            if attempt >= limits::ROUND_TRIP_ATTEMPTS && Instant::now() >= deadline {
+                break;
+            }
+            self.pause(limits::LEADER_RETRY_PAUSE).await;
+        }
+        Err(LeaderError::Refused(format!(
+            "server {} does not respond to the leader within {most_ms} ms; if the servers are far apart, give all of them a \
+             longer --heartbeat-period-ms and longer election timeouts",
+            learner.id
+        )))
+    }
+
     async fn takes_part_now(&self, member: &Member) -> bool {
         let own = member.id == self.config.server_id;
         own || self
@@ -349,8 +372,8 @@ impl Node {
         }
     }
 
-    /// Waits until the learner gets the whole log within one round (Ongaro's dissertation, section 4.2.1). A voter that lags
-    /// delays every commit, and a number of entries says nothing about their size. Makes at least one round.
+    /// Waits until the learner gets the whole log within one election timeout (Ongaro's dissertation, section 4.2.1). A voter that
+    /// lags delays every commit, and a number of entries says nothing about their size. Makes at least one round.
     async fn wait_until_caught_up(&self, id: u64, patience: Duration) -> Result<(), LeaderError> {
         let deadline = Instant::now() + patience;
         loop {
@@ -361,7 +384,8 @@ impl Node {
                     matched.is_some_and(|log_id| Some(log_id.index) >= end)
                 })
             };
-            let round = self.raft.wait(Some(limits::PROMOTE_ROUND));
+            let round = Duration::from_millis(self.config.timings.election_timeout_max_ms);
+            let round = self.raft.wait(Some(round));
             match round.metrics(has_all, "a learner catches up").await {
                 Ok(metrics) if metrics.replication.is_some() => return Ok(()),
                 Ok(_) | Err(WaitError::ShuttingDown) => {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -45,6 +46,8 @@ pub enum Rule {
     HoldAfter { bytes: u64 },
     /// Forwards all bytes, except on connections that are held already.
     LeaveHeld,
+    /// Forwards all bytes to the server late, as a long link does.
+    Delay(Duration),
 }
 
 impl Proxies {
@@ -144,6 +147,10 @@ async fn carry(client: TcpStream, route: &Route) -> io::Result<()> {
             if count == 0 {
                 return Ok(());
             }
+            let now = *rule.borrow();
+            if let Rule::Delay(delay) = now {
+                tokio::time::sleep(delay).await;
+            }
             to_server.write_all(&buffer[..count]).await?;
             carried += count as u64;
             route.sent.fetch_add(count as u64, Ordering::SeqCst);
@@ -174,7 +181,9 @@ async fn obey(route: &Route, rule: &mut watch::Receiver<Rule>, carried: u64) -> 
                 let released = |rule: &Rule| !matches!(rule, Rule::HoldAfter { .. } | Rule::LeaveHeld);
                 rule.wait_for(released).await.map_err(io::Error::other)?;
             }
-            Rule::Pass | Rule::CutAfter { .. } | Rule::HoldAfter { .. } | Rule::LeaveHeld => return Ok(()),
+            Rule::Pass | Rule::CutAfter { .. } | Rule::HoldAfter { .. } | Rule::LeaveHeld | Rule::Delay(_) => {
+                return Ok(());
+            }
         }
     }
 }
