@@ -287,7 +287,8 @@ impl ServerArgs {
         if self.cluster_init {
             return Ok(Start::ClusterInit);
         }
-        if self.join.is_empty() {
+        // A server that has joined needs no token, so its operator may have removed it.
+        if self.join.is_empty() || (self.token.is_none() && identity_in(&self.data_dir).is_some()) {
             return Ok(Start::Resume);
         }
         let token = self.token.as_deref().ok_or_else(|| {
@@ -481,6 +482,21 @@ mod tests {
         for (until_ms, seconds) in [(None, 0), (Some(90_000), 0), (Some(105_000), 5), (Some(i64::MAX), 30)] {
             assert_eq!(down_time(until_ms, now), Duration::from_secs(seconds));
         }
+    }
+
+    #[test]
+    fn only_the_first_start_needs_a_token() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().to_str().expect("a text");
+        let words = ["server", "--join", "oar-1:6443", "--data-dir", path];
+        let matches = ServerArgs::augment_args(clap::Command::new("server")).get_matches_from(words);
+        let args: ServerArgs = clap::FromArgMatches::from_arg_matches(&matches).expect("valid flags");
+        assert!(args.start().is_err());
+        let identity = serde_json::json!({
+            "cluster_id": "c", "server_id": 2, "name": "oar-2", "api_address": "", "peer_address": "", "founder": false,
+        });
+        std::fs::write(directory.path().join("server.json"), identity.to_string()).expect("written");
+        assert!(matches!(args.start(), Ok(Start::Resume)));
     }
 
     #[test]
