@@ -161,7 +161,7 @@ fn default_ranges(settings: &NetworkSettings) -> ServiceCidr {
 }
 
 fn slice_writes(world: &World, servers: &BTreeSet<SocketAddr>) -> Vec<Write> {
-    let mut writes = Vec::new();
+    let (mut writes, mut removals) = (Vec::new(), Vec::new());
     let mut wanted: BTreeMap<String, EndpointSlice> = slices(servers)
         .into_iter()
         .map(|slice| (metadata_of(&slice).name.clone(), slice))
@@ -173,20 +173,23 @@ fn slice_writes(world: &World, servers: &BTreeSet<SocketAddr>) -> Vec<Write> {
         }
         match wanted.remove(&meta.name) {
             Some(slice) if (&slice.endpoints, &slice.ports) == (&present.endpoints, &present.ports) => {}
-            Some(slice) => {
+            Some(slice) if slice.address_type == present.address_type => {
                 let mut changed = present.clone();
                 changed.endpoints = slice.endpoints;
                 changed.ports = slice.ports;
                 writes.push(Write::Update(Box::new(changed)));
             }
-            None => writes.push(Write::delete_any_version(present)),
+            // The type of addresses cannot change, so the next round creates such a slice again.
+            Some(_) | None => removals.push(Write::delete_any_version(present)),
         }
     }
     writes.extend(wanted.into_values().map(|slice| Write::Create(Box::new(slice))));
+    writes.extend(removals);
     writes
 }
 
-/// One slice for each address family and port, since the endpoints of a slice share their ports.
+/// One slice for each address family and port, since the endpoints of a slice share their ports. The first has the name of the
+/// service, which clients expect from Kubernetes.
 fn slices(servers: &BTreeSet<SocketAddr>) -> Vec<EndpointSlice> {
     let mut groups: BTreeMap<(&str, u16), Vec<String>> = BTreeMap::new();
     for server in servers {
@@ -196,9 +199,12 @@ fn slices(servers: &BTreeSet<SocketAddr>) -> Vec<EndpointSlice> {
             .or_default()
             .push(server.ip().to_string());
     }
-    let slice = |((family, port), addresses): ((&str, u16), Vec<String>)| EndpointSlice {
+    let slice = |(index, ((family, port), addresses)): (usize, ((&str, u16), Vec<String>))| EndpointSlice {
         metadata: Some(ObjectMeta {
-            name: format!("{API_SERVICE}-{}-{port}", family.to_lowercase()),
+            name: match index {
+                0 => API_SERVICE.to_owned(),
+                _ => format!("{API_SERVICE}-{}-{port}", family.to_lowercase()),
+            },
             namespace: API_NAMESPACE.to_owned(),
             labels: labels(&[(SERVICE_NAME, API_SERVICE), (MANAGED_BY, MANAGER)]),
             ..ObjectMeta::default()
@@ -212,7 +218,7 @@ fn slices(servers: &BTreeSet<SocketAddr>) -> Vec<EndpointSlice> {
             ..EndpointPort::default()
         }],
     };
-    groups.into_iter().map(slice).collect()
+    groups.into_iter().enumerate().map(slice).collect()
 }
 
 fn endpoint(address: String) -> Endpoint {
@@ -329,6 +335,10 @@ mod tests {
         assert_eq!(step(&["192.0.2.1:6443"]), (0, 2, 0));
         assert_eq!(step(&["192.0.2.1:6443", "192.0.2.3:7443"]), (1, 1, 0));
         assert_eq!(step(&["192.0.2.1:6443"]), (0, 1, 1));
+        assert_eq!(step(&["[2001:db8::1]:6443"]), (0, 1, 1));
+        assert_eq!(step(&["[2001:db8::1]:6443"]), (1, 0, 0));
+        let name = ObjectKey::new(API_NAMESPACE, API_SERVICE);
+        assert_eq!(world.get::<EndpointSlice>(&name).unwrap().address_type, "IPv6");
     }
 
     #[test]
