@@ -146,7 +146,7 @@ async fn over_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> 
     let mut buffer = vec![0; usize::from(u16::MAX)];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        if length >= 2 && buffer[..2] == query[..2] {
+        if is_response_to(query, &buffer[..length]) {
             buffer.truncate(length);
             return Ok(buffer);
         }
@@ -160,7 +160,24 @@ async fn over_tcp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> 
     let length = stream.read_u16().await?;
     let mut response = vec![0; length.into()];
     stream.read_exact(&mut response).await?;
+    if !is_response_to(query, &response) {
+        return Err(std::io::ErrorKind::InvalidData.into());
+    }
     Ok(response)
+}
+
+/// Returns true if `response` has the id and the question of `query` (RFC 5452). Names can differ in case.
+fn is_response_to(query: &[u8], response: &[u8]) -> bool {
+    let (Ok(query), Ok(response)) = (Message::from_octets(query), Message::from_octets(response)) else {
+        return false;
+    };
+    let (header, counts) = (response.header(), response.header_counts());
+    if counts.qdcount() > 0 {
+        return response.is_answer(&query);
+    }
+    // Some servers omit the question when they refuse a query or truncate the response. That says nothing about a name.
+    let is_result = !header.tc() && [Rcode::NOERROR, Rcode::NXDOMAIN].contains(&header.rcode());
+    header.qr() && header.id() == query.header().id() && counts.ancount() == 0 && !is_result
 }
 
 fn compose(name: &str, rtype: Type) -> Option<Vec<u8>> {
@@ -186,6 +203,33 @@ fn read_addresses(message: &Message<Vec<u8>>) -> Vec<Record> {
         .flatten()
         .map(|record| IpAddr::V6(record.data().addr()));
     v4.chain(v6).map(Record::Address).collect()
+}
+
+#[cfg(test)]
+#[test]
+fn a_response_has_the_id_and_the_question_of_its_query() {
+    let query = compose("a.example", Rtype::A).unwrap();
+    let response = |name: &str, rtype: Rtype| {
+        let mut message = compose(name, rtype).unwrap();
+        message[..2].copy_from_slice(&query[..2]);
+        // The bit that marks a response.
+        message[2] |= 0x80;
+        message
+    };
+    assert!(is_response_to(&query, &response("a.example", Rtype::A)));
+    assert!(is_response_to(&query, &response("A.Example", Rtype::A)));
+    assert!(!is_response_to(&query, &response("b.example", Rtype::A)));
+    assert!(!is_response_to(&query, &response("a.example", Rtype::AAAA)));
+    assert!(!is_response_to(&query, &query));
+    assert!(!is_response_to(&query, &query[..2]));
+    let mut other_id = response("a.example", Rtype::A);
+    other_id[0] ^= 1;
+    assert!(!is_response_to(&query, &other_id));
+    // Without a question: NOERROR, FORMERR, NXDOMAIN, REFUSED.
+    for (rcode, expected) in [(0, false), (1, true), (3, false), (5, true)] {
+        let header = [query[0], query[1], 0x80, rcode, 0, 0, 0, 0, 0, 0, 0, 0];
+        assert_eq!(is_response_to(&query, &header), expected, "{rcode}");
+    }
 }
 
 #[cfg(test)]
