@@ -3,7 +3,7 @@
 //! Every blob is checked against its digest before use. Sizes and counts are limited before anything is read into
 //! memory (I9).
 
-use super::layer::{Content, Layer, is_gzip, plain};
+use super::layer::{Content, Layer, decompressor, plain};
 use super::{Attributes, ImageError};
 use crate::limits;
 use serde::Deserialize;
@@ -128,9 +128,9 @@ impl Archive {
     /// Fails if the file cannot be read or is not a tar file.
     pub fn open(path: &Path) -> Result<Self, ImageError> {
         let file = File::open(path).map_err(ImageError::io("open", path))?;
-        if is_gzip(&file).map_err(ImageError::io("read", path))? {
+        if let Some(program) = decompressor(&file).map_err(ImageError::io("read", path))? {
             return Err(ImageError::Unsupported {
-                detail: "the whole file is compressed; decompress it with `gunzip`".to_owned(),
+                detail: format!("the whole file is compressed; decompress it with `{program}`"),
             });
         }
         let mut tar = tar::Archive::new(file);

@@ -16,6 +16,10 @@ const CONFIGURATION_TYPE: &str = "application/vnd.oci.image.config.v1+json";
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 /// First bytes of a gzip file.
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// First bytes of a zstd file.
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+/// First bytes of an xz file.
+const XZ_MAGIC: [u8; 6] = [0xfd, 0x37, 0x7a, 0x58, 0x5a, 0x00];
 /// Permissions of a file that an archive consists of.
 const ARCHIVE_MODE: u32 = 0o644;
 
@@ -85,10 +89,15 @@ pub(super) fn plain<'a>(mut content: impl BufRead + 'a) -> io::Result<Box<dyn Re
     })
 }
 
-/// Returns true if a file begins like a gzip file. Does not move the position in it.
-pub(super) fn is_gzip(file: &File) -> io::Result<bool> {
-    let mut magic = [0; GZIP_MAGIC.len()];
-    Ok(file.read_at(&mut magic, 0)? == magic.len() && magic == GZIP_MAGIC)
+/// Returns the program that decompresses a file; `None` if the file is not compressed. Does not move the position in it.
+pub(super) fn decompressor(file: &File) -> io::Result<Option<&'static str>> {
+    let mut start = [0; XZ_MAGIC.len()];
+    let length = file.read_at(&mut start, 0)?;
+    let formats: [(&[u8], &'static str); 3] = [(&GZIP_MAGIC, "gunzip"), (&ZSTD_MAGIC, "unzstd"), (&XZ_MAGIC, "unxz")];
+    let found = formats
+        .into_iter()
+        .find(|(magic, _)| start[..length].starts_with(magic));
+    Ok(found.map(|(_, program)| program))
 }
 
 fn digest_of(mut content: impl Read) -> io::Result<String> {
@@ -336,5 +345,21 @@ mod tests {
         assert!(header.entry_type().is_hard_link());
         assert_eq!(header.mode().unwrap(), 0o750);
         assert_eq!((header.uid().unwrap(), header.gid().unwrap()), (7, 8));
+    }
+
+    #[test]
+    fn compressed_files_are_recognized() {
+        let cases: [(&[u8], Option<&str>); 5] = [
+            (b"\x1f\x8b\x08", Some("gunzip")),
+            (b"\x28\xb5\x2f\xfd\x04", Some("unzstd")),
+            (b"\xfd7zXZ\x00\x00", Some("unxz")),
+            (b"\xfd7zXZ", None),
+            (b"oci-layout", None),
+        ];
+        for (start, expected) in cases {
+            let mut file = tempfile::tempfile().unwrap();
+            file.write_all(start).unwrap();
+            assert_eq!(decompressor(&file).unwrap(), expected);
+        }
     }
 }
