@@ -134,9 +134,10 @@ impl WatchOptions {
                 not_older_than: revision,
                 is_told: true,
             },
-            (ReadFrom::Latest | ReadFrom::Anything, initial) => WatchStart::Present {
+            // Kubernetes defaults `sendInitialEvents` to true here (`SetListOptionsDefaults`).
+            (ReadFrom::Latest | ReadFrom::Anything, Some(true) | None) => WatchStart::Present {
                 not_older_than: 0,
-                is_told: initial == Some(true),
+                is_told: bookmarks,
             },
         };
         let timeout = query.number::<u32>("timeoutSeconds")?.filter(|seconds| *seconds > 0);
@@ -258,6 +259,7 @@ mod tests {
         for (text, expected) in [
             (String::new(), present(0, false)),
             ("resourceVersion=0".to_owned(), present(0, false)),
+            ("allowWatchBookmarks=true".to_owned(), present(0, true)),
             ("resourceVersion=7".to_owned(), WatchStart::After(7)),
             (streamed.to_owned(), present(0, true)),
             (format!("{streamed}&resourceVersion=7"), present(7, true)),
