@@ -858,7 +858,7 @@ pub const RECENT_EVENTS_MAX: usize = 4_096;
 /// Pause before a server reads its world from the store again after an error.
 pub const WORLD_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Size at which a message with assignments or network state is complete, in bytes. A larger assigned object has a message of its own.
+/// Size at which a message with assignments or network state is complete, in bytes. A larger object or entry has a message of its own.
 pub const FEED_MESSAGE_BYTES: usize = 16 << 10;
 /// Size of the pieces in which such messages are handed to the connection, in bytes.
 pub const FEED_PIECE_BYTES: usize = 2 * FEED_MESSAGE_BYTES;

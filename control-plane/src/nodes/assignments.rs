@@ -4,7 +4,10 @@
 //! The full set is computed from the world each time and compared with what was sent. A missed change is therefore
 //! corrected by the next comparison.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
 
 use prost::Message as _;
 use trireme_logic::{
@@ -35,11 +38,47 @@ use trireme_proto::{
 
 use crate::limits::{ASSIGNED_CONFIGURATION_BYTES, ASSIGNED_KEY_BYTES};
 
-/// The objects that a node should have at one revision.
+/// Identifies an object of a set.
+pub(crate) type AssignedId = (AssignedKind, ObjectKey);
+
+/// The objects that a node should have at one revision. A call that waits for its node keeps only a [`SentSet`].
 #[derive(Default)]
 pub(crate) struct AssignmentSet {
     revision: i64,
-    objects: BTreeMap<(AssignedKind, ObjectKey), Arc<dyn Object>>,
+    objects: BTreeMap<AssignedId, Arc<dyn Object>>,
+}
+
+/// The versions that a node has or is receiving. It keeps no object of the world alive (I9).
+#[derive(Default)]
+pub(crate) struct SentSet {
+    records: BTreeMap<AssignedId, Record>,
+}
+
+struct Record {
+    uid: String,
+    /// `None` makes the next difference send the object again.
+    version: Option<String>,
+    source: Source,
+}
+
+/// The object to send for a [`Record`].
+enum Source {
+    World(Weak<dyn Object>),
+    /// The small substitute for a withheld object.
+    Withheld(Arc<dyn Object>),
+    /// The object left the set before its turn.
+    Gone,
+}
+
+impl Source {
+    fn of(object: &Arc<dyn Object>) -> Self {
+        let meta = object.metadata();
+        if meta.resource_version.is_empty() && meta.annotations.contains_key(WITHHELD_ANNOTATION) {
+            Self::Withheld(Arc::clone(object))
+        } else {
+            Self::World(Arc::downgrade(object))
+        }
+    }
 }
 
 /// Difference between two sets.
@@ -48,8 +87,8 @@ pub(crate) struct Difference {
     pub(crate) complete: bool,
     /// Revision of the new set.
     pub(crate) revision: i64,
-    /// New and changed objects. Pods are the world's excerpts.
-    pub(crate) upserts: Vec<(AssignedKind, Arc<dyn Object>)>,
+    /// New and changed objects. [`SentSet::object`] returns each when its turn comes.
+    pub(crate) upserts: Vec<AssignedId>,
     /// Objects that the node must delete.
     pub(crate) removals: Vec<AssignedRef>,
 }
@@ -115,16 +154,6 @@ impl AssignmentSet {
     /// Returns the set for `node`.
     pub(crate) fn of(world: &World, node: &str) -> Self {
         Self::of_pods(world, node, world.pods_on_node(node))
-    }
-
-    /// Returns the set that follows this one. The agent of a deleted node gets no new pod to start, because another agent may
-    /// register with that pod (I7).
-    pub(crate) fn following(&self, world: &World, node: &str) -> Self {
-        let exists = !world.is_node_missing(node);
-        let pods = world.pods_on_node(node).filter(|pod| {
-            exists || owners::is_terminating(*pod) || self.has(&(AssignedKind::Pod, owners::key_of(*pod)), *pod)
-        });
-        Self::of_pods(world, node, pods)
     }
 
     fn of_pods<'a>(world: &'a World, node: &str, pods: impl Iterator<Item = &'a Pod>) -> Self {
@@ -248,49 +277,108 @@ impl AssignmentSet {
             }
         }
     }
+}
 
-    /// Returns true if the object is in the set. Nodes identify pods by uid, so a new pod with an old name is another
-    /// object.
-    fn has(&self, id: &(AssignedKind, ObjectKey), object: &dyn Object) -> bool {
-        let is_same =
-            |found: &Arc<dyn Object>| id.0 != AssignedKind::Pod || found.metadata().uid == object.metadata().uid;
-        self.objects.get(id).is_some_and(is_same)
+impl Record {
+    /// Returns true if `object` is a version of the recorded one. Nodes identify pods by uid, so a new pod with an old name is
+    /// another object.
+    fn is_of(&self, kind: AssignedKind, object: &dyn Object) -> bool {
+        kind != AssignedKind::Pod || self.uid == object.metadata().uid
+    }
+
+    fn has_version_of(&self, object: &dyn Object) -> bool {
+        let meta = object.metadata();
+        self.uid == meta.uid && self.version.as_ref() == Some(&meta.resource_version)
+    }
+}
+
+impl SentSet {
+    /// Returns the set that follows this one. The agent of a deleted node gets no new pod to start, because another agent may
+    /// register with that pod (I7).
+    pub(crate) fn following(&self, world: &World, node: &str) -> AssignmentSet {
+        let exists = !world.is_node_missing(node);
+        let was_sent = |pod: &Pod| {
+            let record = self.records.get(&(AssignedKind::Pod, owners::key_of(pod)));
+            record.is_some_and(|record| record.is_of(AssignedKind::Pod, pod))
+        };
+        let pods = world
+            .pods_on_node(node)
+            .filter(|pod| exists || owners::is_terminating(*pod) || was_sent(pod));
+        AssignmentSet::of_pods(world, node, pods)
     }
 
     /// Replaces this set with `next`. Returns the difference, or `None` if there is none. With `complete`, returns the
     /// full set.
-    pub(crate) fn advance_to(&mut self, next: Self, complete: bool) -> Option<Difference> {
-        let upserts: Vec<(AssignedKind, Arc<dyn Object>)> = next
-            .objects
-            .iter()
-            .filter(|(id, object)| {
-                complete
-                    || self
-                        .objects
-                        .get(*id)
-                        .is_none_or(|sent| version(&**sent) != version(&***object))
-            })
-            .map(|((kind, _), object)| (*kind, object.clone()))
-            .collect();
-        let removals: Vec<AssignedRef> = self
-            .objects
-            .iter()
-            .filter(|(id, object)| !complete && !next.has(id, &***object))
-            .map(|((kind, key), object)| AssignedRef {
-                kind: *kind as i32,
-                namespace: key.namespace.clone(),
-                name: key.name.clone(),
+    pub(crate) fn advance_to(&mut self, next: AssignmentSet, complete: bool) -> Option<Difference> {
+        let mut removals = Vec::new();
+        for (id, record) in &self.records {
+            let stays = next.objects.get(id).is_some_and(|object| record.is_of(id.0, &**object));
+            if !complete && !stays {
+                removals.push(AssignedRef {
+                    kind: id.0 as i32,
+                    namespace: id.1.namespace.clone(),
+                    name: id.1.name.clone(),
+                    uid: record.uid.clone(),
+                });
+            }
+        }
+        let before = std::mem::take(&mut self.records);
+        let mut upserts = Vec::new();
+        for (id, object) in next.objects {
+            if complete || before.get(&id).is_none_or(|sent| !sent.has_version_of(&*object)) {
+                upserts.push(id.clone());
+            }
+            let record = Record {
                 uid: object.metadata().uid.clone(),
-            })
-            .collect();
-        *self = next;
+                version: Some(object.metadata().resource_version.clone()),
+                source: Source::of(&object),
+            };
+            self.records.insert(id, record);
+        }
         let changed = complete || !upserts.is_empty() || !removals.is_empty();
         changed.then_some(Difference {
             complete,
-            revision: self.revision,
+            revision: next.revision,
             upserts,
             removals,
         })
+    }
+
+    /// Returns an object of the last difference; for a pod, the world's excerpt. If the world has dropped that version, the
+    /// object comes from the `current` set, so a node never gets a version that is not assigned to it (I6). Returns `None` if
+    /// that set lacks it.
+    pub(crate) fn object(
+        &mut self,
+        id: &AssignedId,
+        current: impl FnOnce(&Self) -> AssignmentSet,
+    ) -> Option<Arc<dyn Object>> {
+        if let Source::World(object) = &self.records.get(id)?.source {
+            if let Some(object) = object.upgrade() {
+                return Some(object);
+            }
+            let current = current(self);
+            self.replace_dropped(&current);
+            return current
+                .objects
+                .get(id)
+                .filter(|object| self.records[id].is_of(id.0, &***object))
+                .cloned();
+        }
+        match &self.records.get(id)?.source {
+            Source::Withheld(object) => Some(Arc::clone(object)),
+            Source::World(_) | Source::Gone => None,
+        }
+    }
+
+    /// Takes the successors of all dropped versions from `current`. The next difference sends or removes them once more.
+    fn replace_dropped(&mut self, current: &AssignmentSet) {
+        for (id, record) in &mut self.records {
+            if matches!(&record.source, Source::World(object) if object.strong_count() == 0) {
+                let successor = current.objects.get(id).filter(|object| record.is_of(id.0, &***object));
+                record.source = successor.map_or(Source::Gone, Source::of);
+                record.version = None;
+            }
+        }
     }
 }
 
@@ -337,11 +425,6 @@ fn trust_sources(pod: &Pod) -> impl Iterator<Item = &ClusterTrustBundleProjectio
     projected
         .flat_map(|projected| &projected.sources)
         .filter_map(|source| source.cluster_trust_bundle.as_ref())
-}
-
-fn version(object: &dyn Object) -> (&str, &str) {
-    let meta = object.metadata();
-    (&meta.uid, &meta.resource_version)
 }
 
 #[cfg(test)]
@@ -391,10 +474,10 @@ mod tests {
         AssignmentSet::of(&world, "n1")
     }
 
-    fn told(set: &mut AssignmentSet, next: AssignmentSet) -> Option<(Vec<String>, Vec<String>)> {
+    fn told(set: &mut SentSet, next: AssignmentSet) -> Option<(Vec<String>, Vec<String>)> {
         let difference = set.advance_to(next, false)?;
         let upserts = difference.upserts.iter();
-        let upserts = upserts.map(|(_, object)| object.metadata().uid.clone()).collect();
+        let upserts = upserts.map(|id| set.records[id].uid.clone()).collect();
         let removals = difference.removals.into_iter().map(|removal| removal.uid).collect();
         Some((upserts, removals))
     }
@@ -566,7 +649,7 @@ mod tests {
     #[test]
     fn a_node_is_told_what_is_new_and_what_is_gone() {
         let uids = |uids: &[&str]| uids.iter().map(|uid| (*uid).to_owned()).collect::<Vec<_>>();
-        let mut set = AssignmentSet::default();
+        let mut set = SentSet::default();
         assert_eq!(told(&mut set, set_of("a", "1")), Some((uids(&["a"]), uids(&[]))));
         assert_eq!(told(&mut set, set_of("a", "1")), None);
         assert_eq!(told(&mut set, set_of("a", "2")), Some((uids(&["a"]), uids(&[]))));
@@ -574,6 +657,27 @@ mod tests {
         assert_eq!(told(&mut set, set_of("b", "3")), Some((uids(&["b"]), uids(&["a"]))));
         let nothing = AssignmentSet::default();
         assert_eq!(told(&mut set, nothing), Some((uids(&[]), uids(&["b"]))));
+    }
+
+    #[test]
+    fn a_difference_keeps_no_old_version_and_continues_with_assigned_ones() {
+        let id = |name: &str| (AssignedKind::Secret, ObjectKey::new("default", name));
+        let secret = |version: &str| -> Arc<dyn Object> {
+            Arc::new(decoded::<Secret>(&json!({"metadata": {"resourceVersion": version}})))
+        };
+        let set_with = |names: &[&str], object: &Arc<dyn Object>| AssignmentSet {
+            revision: 1,
+            objects: names.iter().map(|name| (id(name), Arc::clone(object))).collect(),
+        };
+        let (old, new, mut sent) = (secret("1"), secret("2"), SentSet::default());
+        let difference = sent.advance_to(set_with(&["a", "b"], &old), true).expect("complete");
+        assert_eq!((difference.upserts.len(), Arc::strong_count(&old)), (2, 1));
+        drop(old);
+        let found = sent.object(&id("a"), |_| set_with(&["a"], &new)).expect("assigned");
+        assert_eq!(found.metadata().resource_version, "2");
+        assert!(sent.object(&id("b"), |_| set_with(&["a"], &new)).is_none());
+        let next = sent.advance_to(set_with(&["a"], &new), false).expect("changed");
+        assert_eq!((next.upserts, next.removals.len()), (vec![id("a")], 1));
     }
 
     #[test]
@@ -591,12 +695,14 @@ mod tests {
             set.withhold_beyond(bytes_max);
             set
         };
-        let mut set = within(2_000);
+        let set = within(2_000);
         let marks = set
             .objects
             .values()
             .map(|object| object.metadata().annotations.contains_key(WITHHELD_ANNOTATION));
         assert_eq!(marks.collect::<Vec<_>>(), [false, true, false]);
+        let (first, mut set) = (set, SentSet::default());
+        set.advance_to(first, true);
         assert_eq!(told(&mut set, within(2_000)), None);
         assert_eq!(told(&mut set, within(4_000)), Some((vec!["b".to_owned()], Vec::new())));
     }

@@ -1,7 +1,12 @@
 //! The network state that this server streams to node agents, kept up to date from its own world.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::{
+    collections::HashMap,
+    sync::{Arc, PoisonError, RwLock},
+};
 
+use bytes::Bytes;
+use prost::Message;
 use tokio::sync::watch;
 use trireme_logic::network::state::{NetworkState, Step};
 use trireme_proto::v1::NetworkMessage;
@@ -11,11 +16,94 @@ use crate::registry::world_cache::WorldCache;
 
 /// The state, shared by all streams.
 pub(crate) struct NetworkFeed {
-    state: RwLock<NetworkState>,
+    state: RwLock<(NetworkState, Entries)>,
     /// Number of the last change of an item.
     position: watch::Sender<u64>,
     /// The revision that the state covers.
     revision: watch::Sender<Revision>,
+}
+
+/// The current entries by key, without removals. They share their bytes with the state.
+#[derive(Default)]
+struct Entries(HashMap<Arc<str>, Bytes>);
+
+/// The first field of a network entry. Alone, it is the entry that removes the item.
+#[derive(Clone, PartialEq, Message)]
+struct OnlyKey {
+    #[prost(string, tag = "1")]
+    key: String,
+}
+
+/// A [`Step`] with keys in place of entries, so that a call that waits for its node keeps no superseded entry (I9).
+pub(crate) struct KeyedStep {
+    pub(crate) complete: bool,
+    pub(crate) keys: Vec<Arc<str>>,
+    pub(crate) revision: Revision,
+    pub(crate) position: u64,
+}
+
+fn key_of(entry: &[u8]) -> OnlyKey {
+    // The state has encoded the entry, so it decodes.
+    OnlyKey::decode(entry).unwrap_or_default()
+}
+
+impl Entries {
+    fn apply(&mut self, step: Step) {
+        if step.complete {
+            self.0.clear();
+        }
+        for entry in step.entries {
+            let only = key_of(&entry);
+            if only.encoded_len() == entry.len() {
+                self.0.remove(only.key.as_str());
+            } else {
+                self.0.insert(only.key.into(), entry);
+            }
+        }
+    }
+
+    fn keyed(&self, step: &Step) -> KeyedStep {
+        let shared_key = |entry: &Bytes| {
+            let key = key_of(entry).key;
+            match self.0.get_key_value(key.as_str()) {
+                Some((shared, _)) => Arc::clone(shared),
+                None => Arc::from(key),
+            }
+        };
+        KeyedStep {
+            complete: step.complete,
+            keys: step.entries.iter().map(shared_key).collect(),
+            revision: step.revision,
+            position: step.position,
+        }
+    }
+
+    fn message(&self, step: &KeyedStep, start: usize, bytes_max: usize) -> NetworkMessage {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for key in step.keys.iter().skip(start) {
+            let removal = || {
+                Bytes::from(
+                    OnlyKey {
+                        key: String::from(&**key),
+                    }
+                    .encode_to_vec(),
+                )
+            };
+            let entry = self.0.get(key).cloned().unwrap_or_else(removal);
+            // A large entry travels alone, so that only its own change can interrupt its message.
+            if !entries.is_empty() && bytes + entry.len() > bytes_max {
+                break;
+            }
+            bytes += entry.len();
+            entries.push(entry);
+        }
+        NetworkMessage {
+            complete: step.complete && start == 0,
+            revision: step.revision,
+            more: start + entries.len() < step.keys.len(),
+            entries,
+        }
+    }
 }
 
 impl NetworkFeed {
@@ -44,7 +132,9 @@ impl NetworkFeed {
                 batch.push(change);
             }
             let position = {
-                let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+                let mut guard = self.state.write().unwrap_or_else(PoisonError::into_inner);
+                let (state, entries) = &mut *guard;
+                let before = state.position();
                 world.read(|world| {
                     if std::mem::take(&mut is_first) {
                         state.rebuild(world, revision);
@@ -52,6 +142,7 @@ impl NetworkFeed {
                         state.apply(batch.iter().map(Arc::as_ref), world, revision);
                     }
                 });
+                entries.apply(state.since(Some(before)));
                 state.position()
             };
             self.position
@@ -64,9 +155,17 @@ impl NetworkFeed {
     }
 
     /// Returns the changes for an agent that has everything up to change number `position`.
-    pub(crate) fn since(&self, position: Option<u64>) -> Step {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
-        state.since(position)
+    pub(crate) fn since(&self, position: Option<u64>) -> KeyedStep {
+        let guard = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let (state, entries) = &*guard;
+        entries.keyed(&state.since(position))
+    }
+
+    /// Returns the message of `step` that begins at the key with index `start`. It has one entry, or at most `bytes_max` of them.
+    /// The entries are the current ones; the next step repeats those that are newer than this step.
+    pub(crate) fn message(&self, step: &KeyedStep, start: usize, bytes_max: usize) -> NetworkMessage {
+        let guard = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        guard.1.message(step, start, bytes_max)
     }
 
     /// Watches the number of the last change.
@@ -82,53 +181,55 @@ impl NetworkFeed {
     }
 }
 
-/// The messages of a step. Each ends with the entry that reaches `bytes_max`.
-pub(crate) fn messages(step: Step, bytes_max: usize) -> Vec<NetworkMessage> {
-    let mut messages = vec![NetworkMessage {
-        complete: step.complete,
-        revision: step.revision,
-        ..NetworkMessage::default()
-    }];
-    let mut bytes = 0;
-    for entry in step.entries {
-        if bytes >= bytes_max {
-            bytes = 0;
-            messages.push(NetworkMessage {
-                revision: step.revision,
-                ..NetworkMessage::default()
-            });
-        }
-        bytes += entry.len();
-        if let Some(message) = messages.last_mut() {
-            message.entries.push(entry);
-        }
-    }
-    let count = messages.len();
-    for message in &mut messages[..count - 1] {
-        message.more = true;
-    }
-    messages
-}
-
 #[cfg(test)]
 mod tests {
+    use trireme_proto::v1::NetworkEntry;
+
     use super::*;
+
+    /// Returns an entry of 5 bytes, whose value is an unknown field.
+    fn entry(key: u8, value: u8) -> Bytes {
+        vec![0x0a, 1, key, 0x78, value].into()
+    }
+
+    fn step(complete: bool, entries: Vec<Bytes>) -> Step {
+        Step {
+            complete,
+            entries,
+            revision: 7,
+            position: 9,
+        }
+    }
 
     #[test]
     fn a_large_step_comes_in_several_messages() {
-        let step = |count: usize| Step {
-            complete: true,
-            entries: vec![vec![0; 10].into(); count],
-            revision: 7,
-            position: 9,
+        let full = || step(true, (b'a'..=b'e').map(|key| entry(key, 1)).collect());
+        let mut entries = Entries::default();
+        entries.apply(full());
+        let keyed = entries.keyed(&full());
+        let told = [(0, 10), (2, 10), (4, 10), (1, 1)].map(|(start, bytes_max)| {
+            let message = entries.message(&keyed, start, bytes_max);
+            (message.entries.len(), message.complete, message.more)
+        });
+        assert_eq!(
+            told,
+            [(2, true, true), (2, false, true), (1, false, false), (1, false, true)]
+        );
+    }
+
+    #[test]
+    fn a_step_continues_with_the_current_entries() {
+        let full = || step(true, vec![entry(b'a', 1), entry(b'b', 1)]);
+        let mut entries = Entries::default();
+        entries.apply(full());
+        let keyed = entries.keyed(&full());
+        let removal = NetworkEntry {
+            key: "b".to_owned(),
+            value: None,
         };
-        for (count, expected) in [(0, vec![0]), (2, vec![2]), (5, vec![2, 2, 1])] {
-            let messages = messages(step(count), 15);
-            let sizes: Vec<usize> = messages.iter().map(|message| message.entries.len()).collect();
-            assert_eq!(sizes, expected);
-            let more: Vec<bool> = messages.iter().map(|message| message.more).collect();
-            assert!(!more[more.len() - 1] && more.iter().filter(|more| !**more).count() == 1);
-            assert!(messages[0].complete && messages[1..].iter().all(|message| !message.complete));
-        }
+        let changed = vec![entry(b'a', 2), removal.encode_to_vec().into()];
+        entries.apply(step(false, changed.clone()));
+        assert_eq!(entries.0.len(), 1);
+        assert_eq!(entries.message(&keyed, 0, 100).entries, changed);
     }
 }

@@ -295,6 +295,28 @@ impl Registry {
         Ok(answer.kvs.first().map(stored))
     }
 
+    /// Reads one version of an object, unconverted: the current one, or else the one at revision `seen_at`. Returns `None` if
+    /// neither is `version`. The caller has checked that its client may read that version.
+    pub(crate) async fn read_version(
+        &self,
+        (ops, key): (&'static dyn KindOps, &ObjectKey),
+        version: Revision,
+        seen_at: Revision,
+    ) -> Result<Option<Stored>, ApiError> {
+        let latest = || RangeRequest::latest(object_range(ops.info(), key));
+        let earlier = RangeRequest {
+            revision: seen_at,
+            ..latest()
+        };
+        for request in [latest(), earlier] {
+            let answer = self.bounded_range(request, Consistency::Serializable).await?;
+            if let Some(kv) = answer.kvs.first().filter(|kv| kv.mod_revision == version) {
+                return Ok(Some(Stored::new(ops, key.clone(), kv.value.clone(), version)));
+            }
+        }
+        Ok(None)
+    }
+
     /// Waits until this server has a revision that a caller has named. It may never come, so a list must not have its seat yet.
     pub(super) async fn await_revision(&self, waits: &Arc<Budget>, requested: Revision) -> Result<(), KvError> {
         let current = self.kv.applied_revision();

@@ -4,7 +4,11 @@
 
 mod feed;
 
-use std::{pin::Pin, sync::Arc};
+use std::{
+    future::ready,
+    pin::Pin,
+    sync::{Arc, Weak},
+};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -20,7 +24,7 @@ use trireme_logic::{
     kind::metadata_of,
     network::settings::NetworkSettings,
     node_registration::{belongs_to, foreign_range, withhold_taken_ranges},
-    object::{Object, ObjectKey},
+    object::{KindOps, Object, ObjectKey},
     world::World,
 };
 use trireme_proto::{
@@ -53,10 +57,10 @@ use crate::{
         SESSION_COMMANDS_IN_FLIGHT, STATUS_REPORTS_CONCURRENT, STATUS_REPORTS_CONCURRENT_BYTES,
     },
     nodes::{
-        assignments::{AssignmentSet, Difference, Messages},
+        assignments::{AssignmentSet, Difference, Messages, SentSet},
         heartbeats::Heartbeats,
         leader_contact::LeaderContact,
-        network_feed::{self, NetworkFeed},
+        network_feed::{KeyedStep, NetworkFeed},
         sessions::{LogFrame, NodeSessions},
         tunnel::holding,
         usage::UsageReports,
@@ -576,13 +580,11 @@ impl NodeAgentService {
         loop {
             positions.borrow_and_update();
             let step = self.network.since(position);
-            let is_news = step.complete || !step.entries.is_empty() || (must_tell && step.revision >= wanted);
+            let is_news = step.complete || !step.keys.is_empty() || (must_tell && step.revision >= wanted);
             if is_news {
                 must_tell &= step.revision < wanted;
                 position = Some(step.position);
-                for message in network_feed::messages(step, FEED_MESSAGE_BYTES) {
-                    feed.send(&message).await?;
-                }
+                self.tell_step(&step, feed).await?;
                 continue;
             }
             tokio::select! {
@@ -598,6 +600,22 @@ impl NodeAgentService {
                     Ok(None) | Err(_) => return Ok(()),
                 },
             }
+        }
+    }
+
+    /// Sends a step. Each entry is read when its turn comes.
+    async fn tell_step(&self, step: &KeyedStep, feed: &Feed) -> Result<(), ApiError> {
+        let mut start = 0;
+        loop {
+            let message = self.network.message(step, start, FEED_MESSAGE_BYTES);
+            let (encoded, count, more) = (frame(&message)?, message.entries.len(), message.more);
+            drop(message);
+            let again = || ready(frame(&self.network.message(step, start, FEED_MESSAGE_BYTES)));
+            feed.send_frame(encoded, again).await?;
+            if !more {
+                return Ok(());
+            }
+            start += count;
         }
     }
 
@@ -664,12 +682,8 @@ impl NodeAgentService {
         let (node, installation) = (permit.require_node()?, permit.identity().installation());
         let mut is_owner = false;
         let wakeup = self.world.node_wakeup(node);
-        let mut sent = AssignmentSet::default();
-        let mut complete = true;
-        loop {
-            // Subscribe before reading the world, so that no change is missed.
-            let changed = wakeup.notified();
-            let current = self.world.read(|world| {
+        let mut current = |sent: &SentSet| {
+            self.world.read(|world| {
                 is_owner = match world.get::<Node>(&ObjectKey::new("", node)) {
                     Some(present) => belongs_to(present, installation),
                     None => is_owner || !world.is_node_missing(node),
@@ -679,10 +693,17 @@ impl NodeAgentService {
                 } else {
                     AssignmentSet::empty(world)
                 }
-            });
-            if let Some(difference) = sent.advance_to(current, complete) {
+            })
+        };
+        let mut sent = SentSet::default();
+        let mut complete = true;
+        loop {
+            // Subscribe before reading the world, so that no change is missed.
+            let changed = wakeup.notified();
+            let next = current(&sent);
+            if let Some(difference) = sent.advance_to(next, complete) {
                 complete = false;
-                self.tell(difference, feed).await?;
+                self.tell(difference, &mut sent, &mut current, feed).await?;
             }
             tokio::select! {
                 () = changed => {}
@@ -696,18 +717,36 @@ impl NodeAgentService {
     }
 
     /// Sends a difference. It contains the stored pods instead of the world's excerpts, and omits deleted ones, which
-    /// the next difference removes.
-    async fn tell(&self, difference: Difference, feed: &Feed) -> Result<(), ApiError> {
+    /// the next difference removes. No object stays alive while the call waits for the node.
+    async fn tell(
+        &self,
+        difference: Difference,
+        sent: &mut SentSet,
+        current: &mut (impl FnMut(&SentSet) -> AssignmentSet + Send),
+        feed: &Feed,
+    ) -> Result<(), ApiError> {
         let revision = difference.revision;
         let mut messages = Messages::new(revision, FEED_MESSAGE_BYTES);
-        for (kind, object) in difference.upserts {
-            let Some((assigned, version)) = self.assigned(kind, &*object).await? else {
+        for id in difference.upserts {
+            let seen_at = self.world.read(World::revision);
+            let Some(object) = sent.object(&id, &mut *current) else {
                 continue;
             };
+            let Some((assigned, version)) = self.assigned(id.0, &*object).await? else {
+                continue;
+            };
+            let origin = Origin {
+                kind: id.0,
+                ops: object.ops(),
+                key: id.1,
+                version: version.or_else(|| object.metadata().resource_version.parse().ok()),
+                seen_at,
+                object: Arc::downgrade(&object),
+            };
+            drop(object);
             if assigned.object.len() > FEED_MESSAGE_BYTES {
                 let encoded = frame_of_one(revision, assigned)?;
-                let again = || self.frame_again(revision, kind, &*object, version);
-                feed.send_frame(encoded, again).await?;
+                feed.send_frame(encoded, || self.frame_again(revision, &origin)).await?;
             } else if let Some(message) = messages.add(assigned) {
                 feed.send(&message).await?;
             }
@@ -716,18 +755,26 @@ impl NodeAgentService {
         feed.send(&last).await
     }
 
-    /// Encodes the message of a large object once more. Fails if the object is a pod that no longer has this version.
-    async fn frame_again(
-        &self,
-        revision: Revision,
-        kind: AssignedKind,
-        object: &dyn Object,
-        version: Option<Revision>,
-    ) -> Result<Bytes, ApiError> {
-        match self.assigned(kind, object).await? {
-            Some((assigned, found)) if found == version => frame_of_one(revision, assigned),
-            _ => Err(feed::changed_while_sent()),
-        }
+    /// Encodes the message of a large object once more. A superseded version comes from the store's history, so that frequent
+    /// writes do not interrupt a slow node.
+    async fn frame_again(&self, revision: Revision, origin: &Origin) -> Result<Bytes, ApiError> {
+        let in_world = origin.object.upgrade().filter(|_| origin.kind != AssignedKind::Pod);
+        let object = if let Some(object) = in_world {
+            object.to_protobuf()
+        } else {
+            let version = origin.version.ok_or_else(feed::changed_while_sent)?;
+            let seen_at = origin.seen_at.max(version);
+            let stored = self
+                .registry
+                .read_version((origin.ops, &origin.key), version, seen_at)
+                .await;
+            let stored = stored.ok().flatten().ok_or_else(feed::changed_while_sent)?;
+            let mut object = stored.decode().map_err(|_| feed::changed_while_sent())?;
+            object.metadata_mut().managed_fields = Vec::new();
+            object.to_protobuf()
+        };
+        let kind = origin.kind as i32;
+        frame_of_one(revision, AssignedObject { kind, object })
     }
 
     /// Encodes an object for a node. A pod comes with the revision of its stored version. `None` if it is gone.
@@ -774,6 +821,17 @@ impl NodeAgentService {
         let is_the_same = pod.metadata().uid == excerpt.metadata().uid;
         Ok(is_the_same.then(|| (pod.to_protobuf(), stored.revision())))
     }
+}
+
+/// Finds the version of an object that is being sent, without keeping it in memory.
+struct Origin {
+    kind: AssignedKind,
+    ops: &'static dyn KindOps,
+    key: ObjectKey,
+    version: Option<Revision>,
+    /// The world's revision at the object's turn. The store may have compacted the revision `version` long ago.
+    seen_at: Revision,
+    object: Weak<dyn Object>,
 }
 
 /// Encodes a message with one object. Further messages of the same difference follow it.

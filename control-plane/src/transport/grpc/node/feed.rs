@@ -7,6 +7,7 @@ use std::{
     collections::BTreeMap,
     convert::Infallible,
     future::ready,
+    hash::{BuildHasher, RandomState},
     sync::{Arc, Mutex, PoisonError, Weak},
     task::{Context, Poll},
 };
@@ -200,13 +201,14 @@ impl Feed {
         (feed, UnboundedReceiverStream::new(receiver).boxed())
     }
 
-    /// Sends a message that is small, or that shares its data with other calls.
+    /// Sends a message that holds little memory. It stays alive, uncounted, until the node has read it.
     pub(super) async fn send(&self, message: &impl Message) -> Result<(), ApiError> {
         let encoded = frame(message)?;
         self.send_frame(encoded, || ready(frame(message))).await
     }
 
     /// Sends an encoded message. If there is no room to keep it while the node reads, `again` encodes it anew for each piece.
+    /// Fails if `again` returns other bytes.
     pub(super) async fn send_frame<F>(&self, encoded: Bytes, again: impl Fn() -> F) -> Result<(), ApiError>
     where
         F: Future<Output = Result<Bytes, ApiError>>,
@@ -217,14 +219,17 @@ impl Feed {
             return self.hand_over(encoded, permit);
         }
         let keep = |encoded: Bytes| self.encoded.slot_of(length).map(|slot| (encoded, slot));
-        let mut kept = keep(encoded);
+        let hasher = RandomState::new();
+        let mut kept = keep(encoded.clone());
+        let fingerprint = kept.is_none().then(|| hasher.hash_one(&encoded));
+        drop(encoded);
         for start in (0..length).step_by(FEED_PIECE_BYTES) {
             let permit = self.permit().await?;
             let encoded = match &kept {
                 Some((encoded, _)) => encoded.clone(),
                 None => again().await?,
             };
-            if encoded.len() != length {
+            if kept.is_none() && fingerprint != Some(hasher.hash_one(&encoded)) {
                 return Err(changed_while_sent());
             }
             let end = length.min(start + FEED_PIECE_BYTES);
@@ -297,6 +302,14 @@ mod tests {
             let ((), received) = tokio::try_join!(feed.send(&message), read).expect("sent");
             assert_eq!(Bytes::from(received), expected);
         }
+    }
+
+    #[tokio::test]
+    async fn pieces_of_two_versions_are_never_mixed() {
+        let version = |byte: u8| Bytes::from(vec![byte; IN_FLIGHT_BYTES]);
+        let (feed, _pieces) = Feed::new(Budget::new(IN_FLIGHT_BYTES), Budget::new(0));
+        let sent = feed.send_frame(version(1), || ready(Ok(version(2)))).await;
+        sent.expect_err("changed");
     }
 
     #[tokio::test(start_paused = true)]
