@@ -111,6 +111,9 @@ pub(crate) const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Silence of a server after which the agent probes it. Probes of thousands of nodes cost servers more than their heartbeats.
 /// If a server hangs, the agent leaves it 2 s after the probe, before the leader gives up on the node's heartbeats.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(4);
+/// Timeout of a probe on the connection of a stream or a log. The probe waits behind the output that is not sent yet: 1 MiB takes
+/// 34 s if four streams share 1 Mbit/s.
+pub(crate) const STREAM_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum delay between two attempts to register a node that the cluster refuses.
 pub(crate) const REFUSAL_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Heartbeat period until the server sets one.

@@ -99,7 +99,9 @@ impl Cluster {
 
     /// Returns the service with programs on one server, with a connection of its own.
     pub(crate) async fn upgrades_stub(&self, server: &str) -> Result<UpgradesClient<Channel>, CallError> {
-        Ok(UpgradesClient::new(self.client.connection().separate(server).await?))
+        let timeout = trireme_client::limits::KEEPALIVE_TIMEOUT;
+        let channel = self.client.connection().separate(server, timeout).await?;
+        Ok(UpgradesClient::new(channel))
     }
 
     /// Returns the agents' service on the current server.
@@ -111,7 +113,8 @@ impl Cluster {
 
     /// Returns the agents' service on one server, with a connection that closes with the last call.
     pub(crate) async fn stream_stub(&self, server: &str) -> Result<NodeAgentClient<Channel>, CallError> {
-        let channel = self.client.connection().separate(server).await?;
+        let timeout = limits::STREAM_KEEPALIVE_TIMEOUT;
+        let channel = self.client.connection().separate(server, timeout).await?;
         Ok(NodeAgentClient::new(channel))
     }
 

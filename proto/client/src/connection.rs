@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::PoisonError;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -190,7 +191,7 @@ impl Connection {
                 .collect();
             (order, state.tls.clone())
         };
-        let (endpoint, (channel, refusal)) = self.race(order, &tls).await?;
+        let (endpoint, (channel, refusal)) = self.race(order, &tls, limits::KEEPALIVE_TIMEOUT).await?;
         let mut state = self.state();
         state.generation += 1;
         state.next = state.endpoints.iter().position(|e| *e == endpoint).unwrap_or(0);
@@ -206,13 +207,14 @@ impl Connection {
     }
 
     /// Opens another connection to one server, which closes when the channel is dropped. A stream on it does not hold up
-    /// the calls on the shared link, even if its data is not read.
+    /// the calls on the shared link, even if its data is not read. A keep-alive probe waits behind all data that is not sent
+    /// yet, so a caller that sends much needs a long `keepalive_timeout`.
     ///
     /// # Errors
     /// [`ConnectError`] if the server cannot be reached.
-    pub async fn separate(&self, endpoint: &str) -> Result<Channel, ConnectError> {
+    pub async fn separate(&self, endpoint: &str, keepalive_timeout: Duration) -> Result<Channel, ConnectError> {
         let tls = self.state().tls.clone();
-        let (_, (channel, _)) = self.race(vec![endpoint.to_owned()], &tls).await?;
+        let (_, (channel, _)) = self.race(vec![endpoint.to_owned()], &tls, keepalive_timeout).await?;
         Ok(channel)
     }
 
@@ -232,14 +234,19 @@ impl Connection {
 
     /// Connects to the servers in order, each [`limits::CONNECT_STAGGER`] after the previous one or as soon as that
     /// failed. Returns the first connection.
-    async fn race(&self, order: Vec<String>, tls: &Tls) -> Result<(String, (Channel, Refusal)), ConnectError> {
+    async fn race(
+        &self,
+        order: Vec<String>,
+        tls: &Tls,
+        keepalive_timeout: Duration,
+    ) -> Result<(String, (Channel, Refusal)), ConnectError> {
         let config = &self.shared.config;
         let mut waiting = order.into_iter();
         let mut running = FuturesUnordered::new();
         let mut attempts = Vec::new();
         let mut untrusted = false;
         let start = |endpoint: String| async move {
-            let times = (config.connect_timeout, config.keepalive_interval);
+            let times = (config.connect_timeout, config.keepalive_interval, keepalive_timeout);
             let result = dial(&endpoint, tls, times, &config.user_agent).await;
             (endpoint, result)
         };

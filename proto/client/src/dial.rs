@@ -191,11 +191,12 @@ impl ServerCertVerifier for PinnedCa {
 
 type TlsIo = TokioIo<Attentive<tokio_rustls::client::TlsStream<TcpStream>>>;
 
-/// Connects to one server, within `timeout`. Probes it whenever it has been silent for `keepalive`.
+/// Connects to one server, within `timeout`. Probes it whenever it has been silent for `keepalive`, and closes the connection
+/// if a probe has no response within `keepalive_timeout`.
 pub(crate) async fn dial(
     address: &str,
     tls: &Tls,
-    (timeout, keepalive): (Duration, Duration),
+    (timeout, keepalive, keepalive_timeout): (Duration, Duration, Duration),
     user_agent: &str,
 ) -> Result<(Channel, Refusal), DialError> {
     let attempt = async {
@@ -214,7 +215,7 @@ pub(crate) async fn dial(
         let channel = endpoint
             .origin(origin)
             .http2_keep_alive_interval(keepalive)
-            .keep_alive_timeout(limits::KEEPALIVE_TIMEOUT)
+            .keep_alive_timeout(keepalive_timeout)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
             .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
