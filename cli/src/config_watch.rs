@@ -8,7 +8,7 @@ use std::pin::pin;
 
 use anyhow::Result;
 use tokio_util::sync::CancellationToken;
-use trireme_client::Switcher;
+use trireme_client::{Restarter, Switcher};
 
 use crate::config_file::flags::FileFlags;
 use crate::{limits, reload};
@@ -35,8 +35,13 @@ pub(crate) async fn restart_on_change(
     if shutdown.is_cancelled() {
         return Ok(());
     }
+    Err(start_again(restarter))
+}
+
+/// Replaces this process with a new start of its program. Returns only if that fails.
+pub(crate) fn start_again(restarter: &dyn Restarter) -> anyhow::Error {
     reload::defer();
-    Err(anyhow::Error::new(restarter.run_command().exec()).context("cannot start this program again"))
+    anyhow::Error::new(restarter.run_command().exec()).context("cannot start this program again")
 }
 
 async fn changed(path: &Path, started: &FileFlags) {

@@ -312,6 +312,12 @@ pub(crate) const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) const NETWORK_STATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Period for telling a node's neighbours which addresses of load balancers it has.
 pub(crate) const ANNOUNCEMENT_PERIOD: Duration = Duration::from_secs(2);
+/// Period for checking that the machine still has the node's detected address.
+pub(crate) const NODE_ADDRESS_CHECK_PERIOD: Duration = Duration::from_secs(2);
+/// Number of consecutive checks without the node's address after which the agent looks for another one.
+pub(crate) const NODE_ADDRESS_MISSES_MAX: u32 = 5;
+/// Timeout for connecting to one server from a new address of the node.
+pub(crate) const NODE_ADDRESS_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Period for looking up the ports on which programs of the machine listen.
 pub(crate) const HOST_PORTS_PERIOD: Duration = Duration::from_secs(30);
 /// Period for making sure that the machine has the cluster's DNS address.

@@ -14,7 +14,7 @@ use trireme_node_agent::{
 
 use crate::command::server::{host_name, parse_token, stop_on_signal};
 use crate::config_file::flags::FileFlags;
-use crate::config_watch::restart_on_change;
+use crate::config_watch::{restart_on_change, start_again};
 use crate::error_id::ErrorId;
 use crate::exit::{Exit, Failure};
 use crate::input::static_pod;
@@ -257,7 +257,16 @@ pub(crate) fn run(args: AgentArgs, from_file: FileFlags) -> Result<()> {
         );
         let agent = trireme_node_agent::run(config, shutdown.clone());
         let switcher = launch.switcher();
-        let agent = launch.run(&shutdown, async { agent.await.map_err(explain) });
+        let agent = launch.run(&shutdown, async {
+            match (agent.await, switcher.restarter()) {
+                (Err(AgentError::AddressChanged(_)), _) if shutdown.is_cancelled() => Ok(()),
+                (Err(AgentError::AddressChanged(address)), Some(restarter)) => {
+                    tracing::warn!(%address, "the node's address has changed; restarting");
+                    Err(start_again(restarter))
+                }
+                (ended, _) => ended.map_err(explain),
+            }
+        });
         match watched {
             Some((path, started)) => restart_on_change(&path, &started, &switcher, &shutdown, agent).await,
             None => agent.await,

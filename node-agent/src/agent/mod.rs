@@ -2,6 +2,7 @@
 //!
 //! Containers and containerd keep running when the agent stops. The next agent adopts them.
 
+mod address;
 mod driver;
 mod hollow;
 mod images;
@@ -45,6 +46,7 @@ use crate::volume::sub_path::SubPathWatch;
 use crate::volume::tokens::Tokens;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::stat::Mode;
+use std::net::IpAddr;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -111,13 +113,17 @@ pub enum AgentError {
     /// The stored certificate or the servers' addresses are invalid.
     #[error("the cluster's addresses or the node's certificate are invalid")]
     Client(#[from] trireme_client::ConfigError),
+    /// The node's detected address has changed. The caller starts the program again.
+    #[error("the node's address has changed to {0}; start the agent again")]
+    AddressChanged(IpAddr),
 }
 
 /// Runs the agent until `shutdown` is cancelled. Containers keep running. When it returns, none of its tasks uses the
 /// data directory any more.
 ///
 /// # Errors
-/// After it has joined, the agent ends only by `shutdown`. It waits for an unreachable cluster or runtime.
+/// After it has joined, the agent ends only by `shutdown` or, if its program can restart, by [`AgentError::AddressChanged`].
+/// It waits for an unreachable cluster or runtime.
 pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(), AgentError> {
     let work = start(&config);
     tokio::select! {
@@ -126,12 +132,23 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
         () = config.switcher.leaving() => Ok(()),
         started = work => {
             let started = started?;
+            let moved = new_address(started.detected, started.servers);
             tokio::select! {
                 () = supervise(started.containerd) => Ok(()),
                 () = connect_pods(started.pod_network, started.network, &started.events) => Ok(()),
-                () = started.driver.run(shutdown, &config.switcher) => Ok(()),
+                address = started.driver.run(shutdown, &config.switcher, moved) => match address {
+                    Some(address) => Err(AgentError::AddressChanged(address)),
+                    None => Ok(()),
+                },
             }
         }
+    }
+}
+
+async fn new_address(detected: Option<IpAddr>, servers: Vec<String>) -> IpAddr {
+    match detected {
+        Some(current) => address::changed(current, servers).await,
+        None => std::future::pending().await,
     }
 }
 
@@ -171,6 +188,9 @@ struct Started {
     /// Service proxy, policies and DNS.
     _tasks: NetworkTasks,
     events: EventRecorder,
+    /// The node's address, if the agent has detected it and can restart to take another one.
+    detected: Option<IpAddr>,
+    servers: Vec<String>,
     /// Held for as long as the agent runs.
     _lock: Flock<std::fs::File>,
 }
@@ -207,6 +227,8 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
         [] => vec![node::own_address(&credentials.servers)],
         addresses => addresses.to_vec(),
     };
+    let can_move = config.addresses.is_empty() && config.switcher.restarter().is_some();
+    let detected = addresses.first().copied().filter(|_| can_move);
     let shares = Shares::of(config, capacity);
     let names = GroupNames::new(&config.instance(), runtime.group_driver().await?);
     let facts = NodeFacts {
@@ -295,6 +317,8 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
         network,
         _tasks: tasks,
         events,
+        detected,
+        servers: credentials.servers,
         _lock: lock,
     })
 }

@@ -24,7 +24,7 @@ const CONNECTIONS_MIN: u64 = 131_072;
 const CONNECTIONS_PER_PROCESSOR: u64 = 32_768;
 
 /// The addresses of this machine's interfaces.
-pub(super) fn addresses() -> BTreeSet<IpAddr> {
+pub(crate) fn addresses() -> BTreeSet<IpAddr> {
     let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
     interfaces.filter_map(|interface| address_of(&interface)).collect()
 }

@@ -14,7 +14,7 @@ mod kernel;
 #[cfg(test)]
 mod lab;
 pub mod local;
-mod machine;
+pub(crate) mod machine;
 pub mod plan;
 pub(crate) mod pod_filter;
 pub mod pods;

@@ -51,6 +51,7 @@ use pressure::{Relief, Survey};
 use slots::StreamSlots;
 use static_pods::Static;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -277,8 +278,16 @@ impl Driver {
         driver
     }
 
-    /// Runs until `shutdown` is cancelled or another program takes over, then aborts running operations.
-    pub(in crate::agent) async fn run(mut self, shutdown: CancellationToken, switcher: &Switcher) {
+    /// Runs until `shutdown` is cancelled, another program takes over or `moved` gives the node's new address. Then it aborts
+    /// running operations, and returns that address.
+    pub(in crate::agent) async fn run(
+        mut self,
+        shutdown: CancellationToken,
+        switcher: &Switcher,
+        moved: impl Future<Output = IpAddr>,
+    ) -> Option<IpAddr> {
+        tokio::pin!(moved);
+        let mut new_address = None;
         self.watch_machine();
         self.watch_plugins();
         loop {
@@ -307,6 +316,11 @@ impl Driver {
                 },
                 // Unlike a signal, this never ends the pods.
                 () = switcher.leaving() => break,
+                // A restart must not interrupt the end of the pods.
+                address = &mut moved, if !self.ending.has_begun() => {
+                    new_address = Some(address);
+                    break;
+                }
                 Some(event) = self.events.recv() => self.on_events(event),
                 Some(event) = self.session_events.recv() => self.on_session_event(event),
                 // Remove finished tasks from the set.
@@ -319,6 +333,7 @@ impl Driver {
         // use.
         self.session.shutdown().await;
         self.tasks.shutdown().await;
+        new_address
     }
 
     /// Handles an event and those that wait behind it. With a round for each, they would wait long if rounds are slow.
