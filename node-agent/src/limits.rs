@@ -69,6 +69,18 @@ pub(crate) const PROBE_PERMIT_PERIOD: Duration = Duration::from_secs(1);
 pub(crate) const COMMAND_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after which a command of a probe or hook counts as ended, although the runtime has not said so.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(86_400);
+/// Output that is kept of a command of a probe or hook, in bytes.
+pub(crate) const COMMAND_OUTPUT_MAX_BYTES: usize = 10 * 1024;
+/// Maximum number of commands of one namespace whose output the runtime buffers at the same time. Each can take 32 MiB there.
+pub(crate) const BUFFERED_COMMANDS_PER_NAMESPACE_MAX: usize = 8;
+/// Time after which such a command counts as stuck.
+pub(crate) const COMMAND_STUCK_DELAY: Duration = Duration::from_secs(30);
+/// Period in which a waiting command looks for stuck ones.
+pub(crate) const COMMAND_STUCK_CHECK_PERIOD: Duration = Duration::from_millis(250);
+/// Maximum number of attaches of one namespace in a containerd with CVE-2025-64329. Each takes 0.7 MB there.
+pub(crate) const ATTACHES_PER_NAMESPACE_MAX: usize = 256;
+/// Period of the pings that keep a silent stream to the runtime open.
+pub(crate) const RUNTIME_PING_PERIOD: Duration = Duration::from_secs(60);
 /// Timeout of a runtime call, in addition to the grace period of a stop.
 pub(crate) const RUNTIME_CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for which the runtime may take longer than the grace period to stop a container. Then the agent kills it.

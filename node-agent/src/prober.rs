@@ -56,12 +56,12 @@ pub(crate) async fn run(
     probe: &Probe,
 ) -> Result<Pass, Problem> {
     let patience = timeout(probe);
+    let handler = probe.handler.clone().unwrap_or_default();
+    if let Some(exec) = &handler.exec {
+        let command = expanded(container, &exec.command).map_err(|problem| Problem::NotRun(problem.0))?;
+        return run_command(runtime, container_id, &command, patience).await;
+    }
     let attempt = async {
-        let handler = probe.handler.clone().unwrap_or_default();
-        if let Some(exec) = &handler.exec {
-            let command = expanded(container, &exec.command).map_err(|problem| Problem::NotRun(problem.0))?;
-            return run_command(runtime, container_id, &command, patience).await;
-        }
         if let Some(request) = &handler.http_get {
             return Ok(http::probe(container, request, address).await?);
         }
@@ -80,8 +80,12 @@ pub(crate) async fn run(
     };
     match tokio::time::timeout(patience, attempt).await {
         Ok(outcome) => outcome,
-        Err(_) => Err(Problem::Failed(format!("no answer within {}s", patience.as_secs()))),
+        Err(_) => Err(no_answer(patience)),
     }
+}
+
+fn no_answer(patience: Duration) -> Problem {
+    Problem::Failed(format!("no answer within {}s", patience.as_secs()))
 }
 
 /// Expands references to the container's variables. As in Kubernetes, only values that are written in the object count.
@@ -102,7 +106,8 @@ async fn run_command(
 ) -> Result<Pass, Problem> {
     let mut attempts = 1;
     loop {
-        match runtime.exec(container_id, command, patience).await {
+        let answer = runtime.probe(container_id, command, patience).await;
+        match answer.ok_or_else(|| no_answer(patience))? {
             Err(error) if !matches!(error, RuntimeError::TimedOut { .. }) => {
                 if attempts >= limits::PROBE_ATTEMPTS_MAX {
                     return Err(Problem::NotRun(error.one_line()));

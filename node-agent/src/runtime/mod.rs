@@ -611,13 +611,23 @@ pub trait Runtime: Send + Sync + 'static {
         let found = containers.iter().find(|info| info.id == container_id);
         Ok(found.is_none_or(|info| info.state == ContainerState::Exited))
     }
-    /// Runs a command in a running container.
+    /// Runs a command in a running container. It can go on after `timeout`, until the container ends.
     async fn exec(
         &self,
         container_id: &str,
         command: &[String],
         timeout: Duration,
     ) -> Result<ExecOutcome, RuntimeError>;
+    /// Runs the command of a probe. Returns `None` after `timeout`. Time in which the command waits for its turn does not count.
+    async fn probe(
+        &self,
+        container_id: &str,
+        command: &[String],
+        timeout: Duration,
+    ) -> Option<Result<ExecOutcome, RuntimeError>> {
+        let run = self.exec(container_id, command, timeout);
+        tokio::time::timeout(timeout, run).await.ok()
+    }
     /// Opens a stream between a user and a running container, or a port of a pod.
     async fn open_stream(&self, to: &StreamTo, ends: StreamEnds) -> Result<StreamRun, RuntimeError>;
     /// Opens a new log file after a rotation. A runtime that rotates logs itself does nothing.

@@ -3,17 +3,19 @@
 //! This file makes the calls, and `messages` converts. Details of ended containers are read once and cached, so that
 //! listing a hundred pods takes two calls.
 
+mod attaches;
 mod commands;
 mod messages;
+mod slots;
 pub(super) mod snapshots;
 mod streaming;
 mod termination;
 
 use super::sync_marker::SyncMarker;
 use super::{
-    ContainerConfig, ContainerInfo, DiskUse, ExecOutcome, ImageInfo, ImageUser, Inventory, LABEL_NODE, Resources,
-    Runtime, RuntimeError, RuntimeFeatures, RuntimeVersion, SandboxConfig, SandboxInfo, SandboxState, StreamEnds,
-    StreamRun, StreamTo, durable, leftovers,
+    ContainerConfig, ContainerInfo, DiskUse, ExecOutcome, ImageInfo, ImageUser, Inventory, LABEL_NODE,
+    LABEL_POD_NAMESPACE, Resources, Runtime, RuntimeError, RuntimeFeatures, RuntimeVersion, SandboxConfig, SandboxInfo,
+    SandboxState, StreamEnds, StreamRun, StreamTo, durable, leftovers,
 };
 use crate::cgroups::GroupDriver;
 use crate::convert::quantity_value;
@@ -22,8 +24,10 @@ use crate::limits;
 use crate::pod::resources::MILLI_PER_UNIT;
 use async_trait::async_trait;
 use commands::Commands;
+use futures::FutureExt as _;
 use futures::future::try_join_all;
 use hyper_util::rt::TokioIo;
+use slots::{Slot, Slots};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -60,6 +64,10 @@ pub struct CriRuntime {
     /// Details by container and sandbox id. Only unchangeable ones are cached.
     known: Mutex<Known>,
     commands: Commands,
+    /// Slots for commands whose output the runtime buffers.
+    buffered: Slots,
+    /// Slots for attaches, with a runtime that does not free them.
+    attached: Slots,
     /// `None` for a runtime that the agent has not started: its layers can belong to other programs.
     own: Option<OwnContainerd>,
 }
@@ -117,6 +125,8 @@ impl CriRuntime {
             images: ImageServiceClient::new(channel).max_decoding_message_size(limits::RUNTIME_ANSWER_MAX_BYTES),
             known: Mutex::new(Known::default()),
             commands: Commands::default(),
+            buffered: Slots::new(limits::BUFFERED_COMMANDS_PER_NAMESPACE_MAX),
+            attached: Slots::new(limits::ATTACHES_PER_NAMESPACE_MAX),
             own: None,
         }
     }
@@ -138,6 +148,44 @@ impl CriRuntime {
     fn known(&self) -> std::sync::MutexGuard<'_, Known> {
         // A panic cannot leave the cache inconsistent.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the namespace of a listed container. Those without details share the empty name.
+    fn namespace_of(&self, container_id: &str) -> String {
+        let known = self.known();
+        let found = known.containers.get(container_id);
+        let namespace = found.and_then(|(_, status)| status.labels.get(LABEL_POD_NAMESPACE));
+        namespace.cloned().unwrap_or_default()
+    }
+
+    /// Runs a command with `ExecSync`. Only this call kills it at its timeout, but containerd buffers up to 32 MiB of its output.
+    async fn exec_buffered(
+        &self,
+        container_id: &str,
+        command: &[String],
+        timeout: Duration,
+        slot: Slot,
+    ) -> Result<ExecOutcome, RuntimeError> {
+        let request = cri::ExecSyncRequest {
+            container_id: container_id.to_owned(),
+            cmd: command.to_vec(),
+            timeout: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX).max(1),
+        };
+        let mut runtime = self.runtime.clone();
+        let run = async move {
+            // The runtime keeps the output until it answers, even if the caller has given up.
+            let _slot = slot;
+            call_within("running a command", limits::COMMAND_TIMEOUT, runtime.exec_sync(request)).await
+        };
+        let answer = self
+            .commands
+            .run((container_id.to_owned(), command.to_vec()), run)
+            .await?;
+        let output = answer.stdout.iter().chain(answer.stderr.iter());
+        Ok(ExecOutcome {
+            exit_code: answer.exit_code,
+            output: output.take(limits::COMMAND_OUTPUT_MAX_BYTES).copied().collect(),
+        })
     }
 
     fn selector(&self) -> BTreeMap<String, String> {
@@ -815,24 +863,34 @@ impl Runtime for CriRuntime {
         command: &[String],
         timeout: Duration,
     ) -> Result<ExecOutcome, RuntimeError> {
-        let request = cri::ExecSyncRequest {
-            container_id: container_id.to_owned(),
-            cmd: command.to_vec(),
-            timeout: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX).max(1),
+        match streaming::start_command(self.runtime.clone(), container_id, command).await {
+            Ok(run) => {
+                self.commands
+                    .run((container_id.to_owned(), command.to_vec()), run)
+                    .await
+            }
+            // The command has not started. A streaming server with TLS, for example, is out of the agent's reach.
+            Err(error) => {
+                let slot = self.buffered.wait(&self.namespace_of(container_id)).await;
+                self.exec_buffered(container_id, command, timeout, slot.ok_or(error)?)
+                    .await
+            }
+        }
+    }
+
+    async fn probe(
+        &self,
+        container_id: &str,
+        command: &[String],
+        timeout: Duration,
+    ) -> Option<Result<ExecOutcome, RuntimeError>> {
+        let slot = self.buffered.wait(&self.namespace_of(container_id)).await;
+        let run = match slot {
+            Some(slot) => self.exec_buffered(container_id, command, timeout, slot).boxed(),
+            // A probe that is not killed at its timeout is better than none.
+            None => self.exec(container_id, command, timeout),
         };
-        let mut runtime = self.runtime.clone();
-        let run =
-            async move { call_within("running a command", limits::COMMAND_TIMEOUT, runtime.exec_sync(request)).await };
-        let answer = self
-            .commands
-            .run((container_id.to_owned(), command.to_vec()), run)
-            .await?;
-        let mut output = answer.stdout.to_vec();
-        output.extend_from_slice(&answer.stderr);
-        Ok(ExecOutcome {
-            exit_code: answer.exit_code,
-            output,
-        })
+        tokio::time::timeout(timeout, run).await.ok()
     }
 
     async fn open_stream(&self, to: &StreamTo, ends: StreamEnds) -> Result<StreamRun, RuntimeError> {

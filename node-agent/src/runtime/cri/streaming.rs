@@ -3,18 +3,20 @@
 //! The runtime returns a URL on this machine for each command, attached container or port. The agent connects there and
 //! speaks SPDY, because only SPDY can end standard input with every runtime.
 
-use super::super::RuntimeError;
 use super::super::stream::{Frame, StreamEnds, StreamRun, StreamTo, data, exited, failed, is_end_of_input};
-use super::{CriRuntime, call_within};
+use super::super::{ExecOutcome, Runtime as _, RuntimeError};
+use super::{CriRuntime, attaches, call, call_within};
 use crate::limits;
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
-use tonic::transport::Uri;
+use tonic::transport::{Channel, Uri};
 use trireme_proto::cri::v1 as cri;
+use trireme_proto::cri::v1::runtime_service_client::RuntimeServiceClient;
 use trireme_proto::v1::{StandardStreams, StreamChannel, StreamData, StreamOutcome, TerminalSize};
 use trireme_spdy::{Frame as Spdy, FrameReader, PROTOCOL_HEADER, UPGRADE, write_frames};
 
@@ -30,6 +32,18 @@ const ERROR_MAX_BYTES: usize = 64 * 1024;
 const QUEUE: usize = 4;
 /// Errors of a connection that its peer has broken off. That is the peer's business, and ends only this connection.
 const BROKEN_OFF: [&str; 2] = ["connection reset by peer", "broken pipe"];
+
+/// Id of the agent's pings. Those of a server are even.
+const PING_ID: u32 = 1;
+
+/// Fate of a connection without traffic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Idle {
+    /// The runtime closes it, by default after 4 hours.
+    Expires,
+    /// Pings keep it open.
+    Lasts,
+}
 
 /// A SPDY connection to the runtime, whose streams are open.
 struct Session {
@@ -49,7 +63,7 @@ fn problem(message: impl Into<String>) -> RuntimeError {
 }
 
 /// Connects to a command or container behind `url`.
-pub(super) async fn command(url: &str, wanted: &StandardStreams, ends: StreamEnds) -> Result<StreamRun, RuntimeError> {
+async fn command(url: &str, wanted: &StandardStreams, ends: StreamEnds, idle: Idle) -> Result<StreamRun, RuntimeError> {
     let streams = [
         ("error", true),
         ("stdin", wanted.stdin),
@@ -60,7 +74,7 @@ pub(super) async fn command(url: &str, wanted: &StandardStreams, ends: StreamEnd
     let streams = streams.into_iter().filter(|(_, is_wanted)| *is_wanted);
     let session = Session::open(url, COMMAND_PROTOCOL, streams.map(|(name, _)| name).collect(), &[]).await?;
     Ok(async move {
-        match session.run(ends).await {
+        match session.run(ends, idle).await {
             Some(text) => outcome_of(&text),
             None => failed("the container runtime ended the stream without an exit code"),
         }
@@ -68,12 +82,61 @@ pub(super) async fn command(url: &str, wanted: &StandardStreams, ends: StreamEnd
     .boxed())
 }
 
+/// Prepares a command whose output the runtime does not buffer. The returned future runs it. The runtime never kills it.
+pub(super) async fn start_command(
+    mut runtime: RuntimeServiceClient<Channel>,
+    container_id: &str,
+    words: &[String],
+) -> Result<BoxFuture<'static, Result<ExecOutcome, RuntimeError>>, RuntimeError> {
+    let request = cri::ExecRequest {
+        container_id: container_id.to_owned(),
+        cmd: words.to_vec(),
+        tty: false,
+        stdin: false,
+        stdout: true,
+        stderr: true,
+    };
+    let streams = StandardStreams {
+        stdout: true,
+        stderr: true,
+        ..StandardStreams::default()
+    };
+    let answer = call("running a command", runtime.exec(request)).await?;
+    let (ends, counterparts) = attaches::pipe();
+    let run = command(&answer.url, &streams, ends, Idle::Lasts).await?;
+    Ok(collect(run, counterparts.input).boxed())
+}
+
+/// Waits for a command, and keeps the start of its output.
+async fn collect(run: StreamRun, mut frames: mpsc::Receiver<Frame>) -> Result<ExecOutcome, RuntimeError> {
+    let mut output: Vec<u8> = Vec::new();
+    let read = async {
+        while let Some(frame) = frames.recv().await {
+            if let Frame::Data(piece) = frame {
+                let room = limits::COMMAND_OUTPUT_MAX_BYTES - output.len();
+                output.extend(piece.data.iter().take(room));
+            }
+        }
+    };
+    let (outcome, ()) = futures::future::join(run, read).await;
+    if !outcome.error.is_empty() {
+        return Err(RuntimeError::Failed {
+            operation: "running a command",
+            message: outcome.error,
+        });
+    }
+    Ok(ExecOutcome {
+        exit_code: outcome.exit_code,
+        output,
+    })
+}
+
 /// Connects to a port behind `url`.
 pub(super) async fn port(url: &str, port: u16, ends: StreamEnds) -> Result<StreamRun, RuntimeError> {
     let port = port.to_string();
     let headers = [("port", port.as_str()), ("requestid", "0")];
     let session = Session::open(url, PORT_PROTOCOL, vec!["error", "data"], &headers).await?;
-    Ok(async move { port_outcome(&session.run(ends).await.unwrap_or_default()) }.boxed())
+    Ok(async move { port_outcome(&session.run(ends, Idle::Expires).await.unwrap_or_default()) }.boxed())
 }
 
 impl Session {
@@ -106,7 +169,7 @@ impl Session {
 
     /// Carries data until the runtime has ended its streams. Returns the text of the error stream, if that was used or
     /// ended.
-    async fn run(self, ends: StreamEnds) -> Option<String> {
+    async fn run(self, ends: StreamEnds, idle: Idle) -> Option<String> {
         let Self {
             mut reader,
             writer,
@@ -145,7 +208,9 @@ impl Session {
             let mut accepted = Some(accepted);
             while let Ok(Some(frame)) = reader.next_frame().await {
                 if let Spdy::Ping { id } = frame {
-                    let _ = replies.send(Spdy::Ping { id }).await;
+                    if id != PING_ID {
+                        let _ = replies.send(Spdy::Ping { id }).await;
+                    }
                     continue;
                 }
                 if let Some(output) = state.take(frame)
@@ -168,7 +233,16 @@ impl Session {
             error = output => error,
             () = input => None,
             () = writing => None,
+            () = ping(&frames), if idle == Idle::Lasts => None,
         }
+    }
+}
+
+/// Sends pings for ever.
+async fn ping(frames: &mpsc::Sender<Spdy>) {
+    loop {
+        tokio::time::sleep(limits::RUNTIME_PING_PERIOD).await;
+        let _ = frames.send(Spdy::Ping { id: PING_ID }).await;
     }
 }
 
@@ -362,9 +436,16 @@ impl CriRuntime {
                     stderr: streams.stderr && !streams.tty,
                 };
                 let answer = call_within("running a command", limits::STREAM_OPEN_TIMEOUT, runtime.exec(request));
-                command(&answer.await?.url, streams, ends).await
+                command(&answer.await?.url, streams, ends, Idle::Expires).await
             }
             StreamTo::Container { container_id, streams } => {
+                let version = self.version().await?;
+                let slot = if attaches::leaks(&version) {
+                    let slot = self.attached.take(&self.namespace_of(container_id));
+                    Some(slot.ok_or_else(|| attaches::too_many(&version))?)
+                } else {
+                    None
+                };
                 let request = cri::AttachRequest {
                     container_id: container_id.clone(),
                     tty: streams.tty,
@@ -377,7 +458,13 @@ impl CriRuntime {
                     limits::STREAM_OPEN_TIMEOUT,
                     runtime.attach(request),
                 );
-                command(&answer.await?.url, streams, ends).await
+                let url = answer.await?.url;
+                let Some(slot) = slot else {
+                    return command(&url, streams, ends, Idle::Expires).await;
+                };
+                let (own, counterparts) = attaches::pipe();
+                let run = command(&url, streams, own, Idle::Lasts).await?;
+                Ok(attaches::outlast(run, counterparts, ends, slot))
             }
             StreamTo::Port {
                 sandbox_id,
@@ -435,6 +522,21 @@ mod tests {
         ] {
             assert_eq!(port_outcome(text).error, expected, "{text}");
         }
+    }
+
+    #[tokio::test]
+    async fn only_the_start_of_the_output_is_kept() {
+        let (sender, frames) = mpsc::channel(1);
+        let run = async move {
+            for _ in 0..3 {
+                let piece = vec![0_u8; limits::COMMAND_OUTPUT_MAX_BYTES - 1];
+                sender.send(data(StreamChannel::Stdout, piece)).await.unwrap();
+            }
+            exited(3)
+        };
+        let outcome = collect(run.boxed(), frames).await.unwrap();
+        assert_eq!(outcome.exit_code, 3);
+        assert_eq!(outcome.output.len(), limits::COMMAND_OUTPUT_MAX_BYTES);
     }
 
     /// A streaming server that returns standard input, in the order of frames that containerd has.
@@ -501,7 +603,9 @@ mod tests {
             stdout: true,
             ..StandardStreams::default()
         };
-        let run = command(&url, &streams, StreamEnds { input, output }).await.unwrap();
+        let run = command(&url, &streams, StreamEnds { input, output }, Idle::Lasts)
+            .await
+            .unwrap();
         sender.send(data(StreamChannel::Stdin, "hi")).await.unwrap();
         sender.send(Frame::End(StreamChannel::Stdin.into())).await.unwrap();
         assert_eq!(run.await, exited(0));
