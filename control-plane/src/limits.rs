@@ -323,6 +323,12 @@ pub const TOKEN_KEY_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Maximum number of TLS sessions that clients can resume.
 pub const TLS_SESSIONS_MAX: usize = 256;
+/// Maximum number of intermediate certificates that count in the chain of a client or of another server.
+pub const INTERMEDIATES_MAX: usize = 2;
+/// The same for a webhook, whose chain can end with a cross-signed public authority.
+pub const WEBHOOK_INTERMEDIATES_MAX: usize = 4;
+/// Number of characters of an agent's version that are logged.
+pub const AGENT_VERSION_LOGGED_CHARS: usize = 64;
 
 /// Interval at which a server checks whether a configuration file has changed.
 pub const CONFIGURATION_FILE_CHECK_PERIOD: Duration = Duration::from_secs(5);

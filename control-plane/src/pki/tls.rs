@@ -21,7 +21,10 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem:
 use tokio_util::sync::CancellationToken;
 
 use super::subject_of;
-use crate::{limits::TLS_SESSIONS_MAX, pki::Subject};
+use crate::{
+    limits::{INTERMEDIATES_MAX, TLS_SESSIONS_MAX},
+    pki::Subject,
+};
 
 /// Files with the certificate authorities that a machine trusts, by distribution.
 const SYSTEM_AUTHORITIES: [&str; 3] = [
@@ -91,6 +94,11 @@ macro_rules! verify_signatures {
     };
 }
 pub(super) use verify_signatures;
+
+/// Returns the first `most` intermediate certificates. A verifier tries them in every order, so a stranger's long chain is costly.
+pub(super) fn first_of<'a, 'b>(intermediates: &'a [CertificateDer<'b>], most: usize) -> &'a [CertificateDer<'b>] {
+    intermediates.get(..most).unwrap_or(intermediates)
+}
 
 pub(super) fn certificates(pem: &str, what: &'static str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let unusable = |reason: String| TlsError::Pem { what, reason };
@@ -245,12 +253,7 @@ impl TrustedRoots {
     pub(crate) async fn distrust(&self, own: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) {
         loop {
             let trust = self.0.load_full();
-            if trust.is_replacement
-                && trust
-                    .clients
-                    .verify_client_cert(own, intermediates, UnixTime::now())
-                    .is_err()
-            {
+            if trust.is_replacement && trust.verify_client(own, intermediates, UnixTime::now()).is_err() {
                 return;
             }
             trust.replaced.cancelled().await;
@@ -259,6 +262,16 @@ impl TrustedRoots {
 }
 
 impl Trust {
+    fn verify_client(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        let intermediates = first_of(intermediates, INTERMEDIATES_MAX);
+        self.clients.verify_client_cert(own, intermediates, now)
+    }
+
     fn of(ca_pem: &str) -> Result<Self, TlsError> {
         let roots = roots(ca_pem)?;
         let unusable = |error: rustls::server::VerifierBuilderError| TlsError::Pem {
@@ -296,7 +309,7 @@ impl ClientCertVerifier for TrustedRoots {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        self.0.load().clients.verify_client_cert(end_entity, intermediates, now)
+        self.0.load().verify_client(end_entity, intermediates, now)
     }
 
     verify_signatures!();
@@ -389,7 +402,7 @@ impl ServerCertVerifier for ServersOnly {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let trust = self.0.0.load();
+        let (trust, intermediates) = (self.0.0.load(), first_of(intermediates, INTERMEDIATES_MAX));
         let verified = trust
             .servers
             .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?;
@@ -402,4 +415,34 @@ impl ServerCertVerifier for ServersOnly {
     }
 
     verify_signatures!();
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+
+    use super::*;
+
+    #[test]
+    fn only_the_first_intermediate_certificates_count() {
+        let key = || KeyPair::generate().expect("a key");
+        let authority = |name: &str| {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, name);
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            params
+        };
+        let root = CertifiedIssuer::self_signed(authority("root"), key()).expect("a root");
+        let middle = CertifiedIssuer::signed_by(authority("middle"), key(), &root).expect("an authority");
+        let own = CertificateParams::default()
+            .signed_by(&key(), &middle)
+            .expect("a certificate");
+        let roots = TrustedRoots::new(&root.pem()).expect("roots");
+        for (before, is_accepted) in [(INTERMEDIATES_MAX - 1, true), (INTERMEDIATES_MAX, false)] {
+            let mut chain = vec![root.der().clone(); before];
+            chain.push(middle.der().clone());
+            let verified = roots.verify_client_cert(own.der(), &chain, UnixTime::now());
+            assert_eq!(verified.is_ok(), is_accepted, "{before}");
+        }
+    }
 }

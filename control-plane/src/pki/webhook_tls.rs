@@ -19,8 +19,9 @@ use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
 use super::{
     CertificateSource,
-    tls::{TlsError, certificates, provider, public_client_config, roots, verify_signatures},
+    tls::{TlsError, certificates, first_of, provider, public_client_config, roots, verify_signatures},
 };
+use crate::limits::WEBHOOK_INTERMEDIATES_MAX;
 
 /// Returns the configuration of clients of one webhook. `ca_pem` lists what is trusted; if it is empty, what this machine trusts.
 ///
@@ -139,6 +140,7 @@ impl ServerCertVerifier for Listed {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        let intermediates = first_of(intermediates, WEBHOOK_INTERMEDIATES_MAX);
         let verified = self
             .inner
             .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
