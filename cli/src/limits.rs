@@ -40,6 +40,9 @@ pub(crate) const SERVICE_LOG_LINES: usize = 50;
 /// Timeout for each part of a support bundle.
 pub(crate) const SUPPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Size at which a line of the log is cut, in bytes. A line can quote what a caller has sent.
+pub(crate) const LOG_LINE_BYTES: usize = 16 << 10;
+
 /// Maximum number of lines from one place in the code that a server keeps in memory in [`RECENT_LOG_REPEATS_PERIOD`].
 pub(crate) const RECENT_LOG_REPEATS_MAX: u32 = 20;
 

@@ -53,8 +53,9 @@ use crate::{
     auth::{Budget, Peer, Permit, Slot, caller_of},
     handlers::AccountTokens,
     limits::{
-        ASSIGNMENTS_DEBOUNCE, FEED_MESSAGE_BYTES, NODE_HEARTBEAT_PERIOD, NODE_MESSAGE_MAX_BYTES, OPEN_REQUEST_BYTES,
-        SESSION_COMMANDS_IN_FLIGHT, STATUS_REPORTS_CONCURRENT, STATUS_REPORTS_CONCURRENT_BYTES,
+        AGENT_VERSION_LOGGED_CHARS, ASSIGNMENTS_DEBOUNCE, FEED_MESSAGE_BYTES, NODE_HEARTBEAT_PERIOD,
+        NODE_MESSAGE_MAX_BYTES, OPEN_REQUEST_BYTES, SESSION_COMMANDS_IN_FLIGHT, STATUS_REPORTS_CONCURRENT,
+        STATUS_REPORTS_CONCURRENT_BYTES,
     },
     nodes::{
         assignments::{AssignmentSet, Difference, Messages, SentSet},
@@ -144,7 +145,8 @@ impl NodeAgent for NodeAgentService {
             },
             Instant::now(),
         );
-        tracing::info!(node, session, agent = hello.agent_version, "node connected");
+        let agent: String = hello.agent_version.chars().take(AGENT_VERSION_LOGGED_CHARS).collect();
+        tracing::info!(node, session, agent, "node connected");
 
         let service = self.clone();
         tokio::spawn(async move {
