@@ -39,7 +39,7 @@ pub(crate) const UNREAD_WATCHES_BYTES: Shares = Shares::new(256 << 20, 10 << 20,
     .reserving(64 << 10, 256);
 
 /// Large messages for nodes that stay encoded while they are sent, in bytes. One that does not fit is encoded again for each piece.
-pub(crate) const ENCODED_FEEDS_BYTES: Shares = Shares::new(32 << 20, 4 << 20, 8 << 20);
+pub(crate) const ENCODED_FEEDS_BYTES: Shares = Shares::new(32 << 20, 3 << 20, 6 << 20);
 
 /// Large WebSocket messages, in bytes.
 pub(crate) const WEBSOCKET_BYTES: Shares = Shares::new(64 << 20, 17 << 20, 17 << 20).reserving(256 << 10, 128);
