@@ -62,15 +62,18 @@ mod on {
     /// Delay of the appends: long enough for a kill to hit.
     const DELAY: Duration = Duration::from_millis(50);
     const TIMEOUT: Duration = Duration::from_secs(2);
-    /// Time without the bug after a connection was opened. Joins reopen connections often, and would never complete
-    /// with the bug.
+    /// Time without the bug after the first accepted append on a connection. Joins reopen connections often, and would
+    /// never complete with the bug.
     const SOUND_AT_FIRST: Duration = Duration::from_secs(1);
 
     /// Acknowledges appends first, and sends them later in order.
     pub(crate) struct EarlyAcknowledger {
         faults: Faults,
-        made: Instant,
-        follower_matches: bool,
+        first_accepted: Option<Instant>,
+        /// Number of entries that the follower has accepted, or that wait for it.
+        length: u64,
+        /// The same if the follower accepts the current append.
+        next_length: u64,
         late: Option<mpsc::UnboundedSender<(Instant, proto::AppendRequest)>>,
     }
 
@@ -78,8 +81,9 @@ mod on {
         pub(crate) fn new(faults: Faults) -> Self {
             Self {
                 faults,
-                made: Instant::now(),
-                follower_matches: false,
+                first_accepted: None,
+                length: 0,
+                next_length: 0,
                 late: None,
             }
         }
@@ -94,7 +98,7 @@ mod on {
             purpose: Purpose,
             request: &mut proto::AppendRequest,
         ) -> Option<AppendEntriesResponse<TypeConfig>> {
-            if !self.faults.acknowledges_before_replication() || self.made.elapsed() < SOUND_AT_FIRST {
+            if !self.is_at_work() {
                 return None;
             }
             if purpose == Purpose::Heartbeat {
@@ -103,10 +107,14 @@ mod on {
                 request.previous = None;
                 request.leader_commit = None;
             }
-            // All further messages must keep their order, including commit positions.
-            if !self.follower_matches || purpose != Purpose::Append {
+            let start = request.previous.as_ref().map_or(0, |previous| previous.index + 1);
+            self.next_length = self.length.max(start + request.entries.len() as u64);
+            // All further messages must keep their order, including commit positions. A probe beyond the follower's log must
+            // fail, or the follower would never get the entries before it.
+            if self.first_accepted?.elapsed() < SOUND_AT_FIRST || start > self.length || purpose != Purpose::Append {
                 return None;
             }
+            self.length = self.next_length;
             let late = self.late.get_or_insert_with(|| {
                 let (sender, receiver) = mpsc::unbounded_channel();
                 // Tests wait for this message, because a leader that is killed earlier has lost nothing.
@@ -121,7 +129,10 @@ mod on {
         }
 
         pub(crate) fn observe(&mut self, answer: &Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>>) {
-            self.follower_matches |= matches!(answer, Ok(AppendEntriesResponse::Success));
+            if matches!(answer, Ok(AppendEntriesResponse::Success)) {
+                self.first_accepted.get_or_insert_with(Instant::now);
+                self.length = self.next_length;
+            }
         }
     }
 
