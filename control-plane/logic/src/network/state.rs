@@ -1,10 +1,16 @@
 //! The network state that a server streams to node agents: every item encoded once, in the order of its last change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use prost::Message;
-use trireme_proto::{api::networking::v1::NetworkPolicy, v1::NetworkEntry};
+use trireme_proto::{
+    api::networking::v1::NetworkPolicy,
+    v1::{NetworkEntry, network_entry::Value},
+};
 
 use super::{
     items::{self, ItemKey},
@@ -20,9 +26,9 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct NetworkState {
     sets: PeerSets,
-    items: BTreeMap<ItemKey, Item>,
+    items: BTreeMap<Arc<ItemKey>, Item>,
     /// Items by the number of their last change.
-    order: BTreeMap<u64, ItemKey>,
+    order: BTreeMap<u64, Arc<ItemKey>>,
     /// Number of the last change.
     latest: u64,
     /// Removals up to this change are forgotten: an agent that is further behind gets everything.
@@ -39,13 +45,17 @@ struct Item {
     is_removed: bool,
 }
 
+/// Key of an entry. Unlike the entry, it keeps no superseded data alive.
+#[derive(Debug)]
+pub struct EntryKey(Arc<ItemKey>);
+
 /// Changes that bring an agent up to date.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Step {
+pub struct Step<E = Bytes> {
     /// The agent must forget what it has.
     pub complete: bool,
-    /// Encoded entries.
-    pub entries: Vec<Bytes>,
+    /// Encoded entries, or their keys.
+    pub entries: Vec<E>,
     /// The revision that the agent has afterwards.
     pub revision: i64,
     /// Number of the last change that the agent has afterwards.
@@ -69,7 +79,7 @@ impl NetworkState {
     pub fn rebuild(&mut self, world: &World, revision: i64) {
         self.sets = PeerSets::of(world);
         let mut keys = items::all_keys(world, &self.sets);
-        keys.extend(self.items.keys().cloned());
+        keys.extend(self.items.keys().map(Arc::as_ref).cloned());
         self.update(world, &keys);
         self.revision = revision;
     }
@@ -88,7 +98,11 @@ impl NetworkState {
                 self.sets = sets;
                 let all = items::all_keys(world, &self.sets);
                 keys.extend(all.into_iter().filter(|key| matches!(key, ItemKey::Pod(_))));
-                let known = self.items.keys().filter(|key| matches!(key, ItemKey::Pod(_)));
+                let known = self
+                    .items
+                    .keys()
+                    .map(Arc::as_ref)
+                    .filter(|key| matches!(key, ItemKey::Pod(_)));
                 keys.extend(known.cloned());
             }
         }
@@ -99,13 +113,30 @@ impl NetworkState {
     /// Returns the changes for an agent that has everything up to change number `position`; `None` for one that has nothing.
     #[must_use]
     pub fn since(&self, position: Option<u64>) -> Step {
+        self.step(position, |_, item| item.entry.clone())
+    }
+
+    /// Returns the same changes as keys, for a caller that sends them slowly.
+    #[must_use]
+    pub fn keys_since(&self, position: Option<u64>) -> Step<EntryKey> {
+        self.step(position, |key, _| EntryKey(Arc::clone(key)))
+    }
+
+    /// Returns the current entry of a key; for an item that is gone, the entry that removes it.
+    #[must_use]
+    pub fn entry(&self, key: &EntryKey) -> Bytes {
+        let item = self.items.get(&key.0);
+        item.map_or_else(|| encode(&key.0, None), |item| item.entry.clone())
+    }
+
+    fn step<E>(&self, position: Option<u64>, entry_of: impl Fn(&Arc<ItemKey>, &Item) -> E) -> Step<E> {
         let known = position.filter(|position| *position >= self.forgotten && *position <= self.latest);
         let changed = self.order.range(known.map_or(0, |known| known + 1)..);
-        let items = changed.filter_map(|(_, key)| self.items.get(key));
-        let wanted = items.filter(|item| known.is_some() || !item.is_removed);
+        let items = changed.filter_map(|(_, key)| self.items.get_key_value(key));
+        let wanted = items.filter(|(_, item)| known.is_some() || !item.is_removed);
         Step {
             complete: known.is_none(),
-            entries: wanted.map(|item| item.entry.clone()).collect(),
+            entries: wanted.map(|(key, item)| entry_of(key, item)).collect(),
             revision: self.revision,
             position: self.latest,
         }
@@ -119,11 +150,7 @@ impl NetworkState {
         for key in keys {
             let value = items::value(world, &self.sets, &settings, key);
             let is_removed = value.is_none();
-            let entry = NetworkEntry {
-                key: key.to_string(),
-                value,
-            };
-            let entry = Bytes::from(entry.encode_to_vec());
+            let entry = encode(key, value);
             match self.items.get(key) {
                 Some(known) if known.entry == entry => continue,
                 None if is_removed => continue,
@@ -135,13 +162,14 @@ impl NetworkState {
             }
             self.latest += 1;
             self.removals += usize::from(is_removed);
-            self.order.insert(self.latest, key.clone());
+            let key = Arc::new(key.clone());
+            self.order.insert(self.latest, Arc::clone(&key));
             let item = Item {
                 changed: self.latest,
                 entry,
                 is_removed,
             };
-            self.items.insert(key.clone(), item);
+            self.items.insert(key, item);
         }
         if self.removals > limits::NETWORK_REMOVALS_KEPT {
             self.forget_removals();
@@ -152,9 +180,9 @@ impl NetworkState {
     fn forget_removals(&mut self) {
         let is_removed = |key: &ItemKey| self.items.get(key).is_some_and(|item| item.is_removed);
         let removals = self.order.iter().filter(|(_, key)| is_removed(key));
-        let oldest: Vec<(u64, ItemKey)> = removals
+        let oldest: Vec<(u64, Arc<ItemKey>)> = removals
             .take(self.removals / 2)
-            .map(|(number, key)| (*number, key.clone()))
+            .map(|(number, key)| (*number, Arc::clone(key)))
             .collect();
         for (number, key) in oldest {
             self.order.remove(&number);
@@ -163,4 +191,9 @@ impl NetworkState {
             self.removals -= 1;
         }
     }
+}
+
+fn encode(key: &ItemKey, value: Option<Value>) -> Bytes {
+    let key = key.to_string();
+    NetworkEntry { key, value }.encode_to_vec().into()
 }

@@ -309,3 +309,21 @@ fn an_agent_that_is_far_behind_gets_everything() {
     rebuilt.rebuild(&cluster.world, cluster.revision);
     assert_eq!(rebuilt.since(None).entries.len(), 2, "the node and the settings");
 }
+
+#[test]
+fn a_step_continues_with_the_current_entries() {
+    let mut cluster = Cluster::default();
+    let mut other = web("ClusterIP");
+    other["metadata"]["name"] = json!("other");
+    cluster.put::<Service>(&web("ClusterIP"));
+    cluster.put::<Service>(&other);
+    let step = cluster.state.keys_since(None);
+    cluster.put::<Service>(&web("LoadBalancer"));
+    cluster.remove::<Service>("shop", "other");
+    let changed = cluster.state.since(Some(step.position)).entries;
+    assert_eq!(cluster.state.since(None).entries.len(), 1);
+    let entries: Vec<_> = step.entries.iter().map(|key| cluster.state.entry(key)).collect();
+    assert_eq!((entries.len(), &entries), (2, &changed));
+    // A state that has forgotten the removal gives the same entry.
+    assert_eq!(NetworkState::default().entry(&step.entries[1]), changed[1]);
+}

@@ -22,7 +22,10 @@ use tonic::{Request, Response, Status, Streaming};
 use trireme_logic::{
     facts::pods,
     kind::metadata_of,
-    network::settings::NetworkSettings,
+    network::{
+        settings::NetworkSettings,
+        state::{EntryKey, Step},
+    },
     node_registration::{belongs_to, foreign_range, withhold_taken_ranges},
     object::{KindOps, Object, ObjectKey},
     world::World,
@@ -61,7 +64,7 @@ use crate::{
         assignments::{AssignmentSet, Difference, Messages, SentSet},
         heartbeats::Heartbeats,
         leader_contact::LeaderContact,
-        network_feed::{KeyedStep, NetworkFeed},
+        network_feed::NetworkFeed,
         sessions::{LogFrame, NodeSessions},
         tunnel::holding,
         usage::UsageReports,
@@ -582,7 +585,7 @@ impl NodeAgentService {
         loop {
             positions.borrow_and_update();
             let step = self.network.since(position);
-            let is_news = step.complete || !step.keys.is_empty() || (must_tell && step.revision >= wanted);
+            let is_news = step.complete || !step.entries.is_empty() || (must_tell && step.revision >= wanted);
             if is_news {
                 must_tell &= step.revision < wanted;
                 position = Some(step.position);
@@ -606,7 +609,7 @@ impl NodeAgentService {
     }
 
     /// Sends a step. Each entry is read when its turn comes.
-    async fn tell_step(&self, step: &KeyedStep, feed: &Feed) -> Result<(), ApiError> {
+    async fn tell_step(&self, step: &Step<EntryKey>, feed: &Feed) -> Result<(), ApiError> {
         let mut start = 0;
         loop {
             let message = self.network.message(step, start, FEED_MESSAGE_BYTES);
