@@ -27,6 +27,7 @@ pub mod network;
 mod node;
 mod operations;
 mod paths;
+mod per_namespace;
 mod plugins;
 mod pod;
 mod pressure;

@@ -2,9 +2,9 @@
 //! the rest.
 
 use crate::limits;
+use crate::per_namespace::PerNamespace;
 use crate::pod::Operation;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, RwLock, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
@@ -22,7 +22,7 @@ pub(crate) struct ProbeQueue(Arc<Mutex<()>>);
 #[derive(Clone, Debug)]
 struct SharedLimit {
     per_namespace: usize,
-    namespaces: Arc<Mutex<BTreeMap<String, Weak<Semaphore>>>>,
+    namespaces: Arc<PerNamespace<Semaphore>>,
     all: Arc<Semaphore>,
 }
 
@@ -35,19 +35,9 @@ impl SharedLimit {
         }
     }
 
-    async fn of_namespace(&self, namespace: &str) -> Arc<Semaphore> {
-        let mut namespaces = self.namespaces.lock().await;
-        if let Some(known) = namespaces.get(namespace).and_then(Weak::upgrade) {
-            return known;
-        }
-        namespaces.retain(|_, semaphore| semaphore.strong_count() > 0);
-        let fresh = Arc::new(Semaphore::new(self.per_namespace));
-        namespaces.insert(namespace.to_owned(), Arc::downgrade(&fresh));
-        fresh
-    }
-
     async fn take(&self, namespace: &str, period: Duration) -> Permit {
-        let own = self.of_namespace(namespace).await.acquire_owned().await;
+        let fresh = || Semaphore::new(self.per_namespace);
+        let own = self.namespaces.get_or_make(namespace, fresh).acquire_owned().await;
         take(&self.all, own.ok(), period).await
     }
 }

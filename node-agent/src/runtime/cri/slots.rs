@@ -1,15 +1,15 @@
 //! Limits the calls of each namespace that take memory in the runtime. No limit of a pod covers that memory.
 
 use crate::limits;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use crate::per_namespace::PerNamespace;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 /// Slots for one kind of call. Each namespace has the same number.
 pub(super) struct Slots {
     per_namespace: usize,
-    groups: Mutex<BTreeMap<String, Weak<Group>>>,
+    groups: PerNamespace<Group>,
 }
 
 /// Slots of one namespace.
@@ -63,22 +63,15 @@ impl Slots {
     pub(super) fn new(per_namespace: usize) -> Self {
         Self {
             per_namespace,
-            groups: Mutex::default(),
+            groups: PerNamespace::default(),
         }
     }
 
     fn group(&self, namespace: &str) -> Arc<Group> {
-        let mut groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(group) = groups.get(namespace).and_then(Weak::upgrade) {
-            return group;
-        }
-        groups.retain(|_, group| group.strong_count() > 0);
-        let group = Arc::new(Group {
+        self.groups.get_or_make(namespace, || Group {
             free: Arc::new(Semaphore::new(self.per_namespace)),
             taken_at: Mutex::default(),
-        });
-        groups.insert(namespace.to_owned(), Arc::downgrade(&group));
-        group
+        })
     }
 
     /// Takes a slot if one is free.
