@@ -43,6 +43,12 @@ pub(crate) const SUPPORT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Size at which a line of the log is cut, in bytes. A line can quote what a caller has sent.
 pub(crate) const LOG_LINE_BYTES: usize = 16 << 10;
 
+/// Amount that one place in the code can log at once, in bytes. It has room for a line about each of 5,000 nodes.
+pub(crate) const LOG_BURST_BYTES: usize = 2 << 20;
+
+/// Amount that one place in the code can log after [`LOG_BURST_BYTES`], in bytes per second.
+pub(crate) const LOG_BYTES_PER_SECOND: usize = 1 << 10;
+
 /// Maximum number of lines from one place in the code that a server keeps in memory in [`RECENT_LOG_REPEATS_PERIOD`].
 pub(crate) const RECENT_LOG_REPEATS_MAX: u32 = 20;
 

@@ -1,7 +1,9 @@
 //! Sets up the program's log: on standard error, filtered, as text or JSON.
 
+mod bounded;
+
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
 
 use clap::ValueEnum;
@@ -14,9 +16,10 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 use trireme_control_plane::RecentLog;
 
+use self::bounded::BoundedLog;
 use crate::args::Command;
 use crate::exit::{Exit, Failure};
-use crate::limits::{LOG_LINE_BYTES, RECENT_LOG_REPEATS_MAX, RECENT_LOG_REPEATS_PERIOD};
+use crate::limits::{RECENT_LOG_REPEATS_MAX, RECENT_LOG_REPEATS_PERIOD};
 
 /// Flags of the log.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -57,7 +60,7 @@ impl LogArgs {
         let (filter, handle) = reload::Layer::new(EnvFilter::new(self.directives(command)));
         let ansi = io::stderr().is_terminal();
         let shown = fmt::layer::<Registry>()
-            .with_writer(|| CutLines(io::stderr()))
+            .with_writer(BoundedLog::new(io::stderr, self.log_format))
             .with_ansi(ansi);
         let shown = match self.log_format {
             LogFormat::Text => shown.boxed(),
@@ -107,25 +110,6 @@ pub(crate) fn set_filter(filter: EnvFilter) {
     if let Some(handle) = FILTER.get() {
         // It fails only if another subscriber was installed first.
         let _ = handle.reload(filter);
-    }
-}
-
-/// Cuts lines at [`LOG_LINE_BYTES`]. Each write is one line.
-struct CutLines<W>(W);
-
-impl<W: Write> Write for CutLines<W> {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if line.len() > LOG_LINE_BYTES {
-            let kept = String::from_utf8_lossy(&line[..LOG_LINE_BYTES]);
-            self.0.write_all(format!("{kept}...\n").as_bytes())?;
-        } else {
-            self.0.write_all(line)?;
-        }
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
     }
 }
 
@@ -191,16 +175,6 @@ impl<S> Filter<S> for RecentFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_long_line_is_cut() {
-        let kept = "x".repeat(LOG_LINE_BYTES);
-        let mut log = CutLines(Vec::new());
-        for line in [format!("{kept}more\n"), "short\n".to_owned()] {
-            log.write_all(line.as_bytes()).expect("written");
-        }
-        assert_eq!(log.0, format!("{kept}...\nshort\n").into_bytes());
-    }
 
     #[test]
     fn a_repeated_line_leaves_room_for_others() {
