@@ -79,6 +79,10 @@ pub mod runtime {
     pub mod v1 {
         generated!("runtime.v1");
     }
+    /// containerd's own service for processes.
+    pub mod tasks {
+        generated!("containerd.services.tasks.v1");
+    }
 }
 
 /// Interfaces between the node agent and its plugins: storage drivers and device plugins.

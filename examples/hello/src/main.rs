@@ -12,7 +12,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
-const USAGE: &str = "usage: hello [serve | relay HOST:PORT | fetch URL [COUNT] | pause | exit CODE | sleep SECONDS | crash | log LINES | env | cat FILE | write FILE TEXT | exists FILE | fill MEBIBYTES | child ARGUMENTS | leave ARGUMENTS | look QUESTIONS]";
+const USAGE: &str = "usage: hello [serve | relay HOST:PORT | fetch URL [COUNT] | pause | exit CODE | sleep SECONDS | crash | log LINES | env | cat FILE | write FILE TEXT | exists FILE | fill MEBIBYTES | child ARGUMENTS | leave ARGUMENTS | silent ARGUMENTS | expect BYTES | look QUESTIONS]";
 
 /// Longest pause in another server's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,6 +36,8 @@ fn main() -> ExitCode {
         ["fill", mebibytes] => fill(mebibytes),
         ["child", arguments @ ..] => child(arguments),
         ["leave", arguments @ ..] => leave(arguments),
+        ["silent", arguments @ ..] => silent(arguments),
+        ["expect", bytes] => expect_input(bytes),
         ["look", questions @ ..] => look::answer(questions),
         ["exists", path] => ExitCode::from(u8::from(!std::path::Path::new(path).exists())),
         _ => usage(),
@@ -104,6 +106,23 @@ fn leave(arguments: &[&str]) -> ExitCode {
     let spawned =
         std::env::current_exe().and_then(|program| std::process::Command::new(program).args(arguments).spawn());
     ExitCode::from(u8::from(spawned.is_err()))
+}
+
+/// Closes standard output, and becomes this program with other arguments.
+fn silent(arguments: &[&str]) -> ExitCode {
+    let mut command = std::process::Command::new("/proc/self/exe");
+    command.args(arguments).stdout(std::process::Stdio::null());
+    eprintln!(
+        "cannot run again: {}",
+        std::os::unix::process::CommandExt::exec(&mut command)
+    );
+    ExitCode::FAILURE
+}
+
+/// Fails unless standard input has this many bytes.
+fn expect_input(bytes: &str) -> ExitCode {
+    let count = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+    ExitCode::from(u8::from(count.ok() != bytes.parse().ok()))
 }
 
 /// Writes numbered lines to standard output, each tenth to standard error.

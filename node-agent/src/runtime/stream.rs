@@ -91,6 +91,20 @@ pub(super) async fn copy(source: Option<impl AsyncRead + Unpin>, channel: Stream
     }
 }
 
+/// Writes the user's data to a command's standard input, and closes that at the end of the data. Returns when the user has gone.
+pub(super) async fn feed(mut input: mpsc::Receiver<Frame>, mut stdin: Option<impl AsyncWrite + Unpin>) {
+    while let Some(frame) = input.recv().await {
+        let is_closed = match (frame, &mut stdin) {
+            // After an error, the command reads no more.
+            (Frame::Data(StreamData { data, .. }), Some(pipe)) => pipe.write_all(&data).await.is_err(),
+            (frame, _) => is_end_of_input(&frame),
+        };
+        if is_closed {
+            stdin = None;
+        }
+    }
+}
+
 /// Connects a user to an open connection, until its peer has ended it.
 pub(crate) fn carry(connection: impl AsyncRead + AsyncWrite + Send + 'static, ends: StreamEnds) -> StreamRun {
     let StreamEnds { mut input, output } = ends;

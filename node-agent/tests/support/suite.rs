@@ -513,6 +513,13 @@ async fn streams_inside(subject: &Subject) {
     let frames = pieces.chain([end()]).collect();
     let (text, code) = streamed(subject, command("/hello cat /dev/stdin", false), frames).await;
     assert!(text == large && code == 0, "{} bytes came back", text.len());
+    // The input is larger than all buffers, so it goes on after the command has closed its output.
+    let piece = Frame::Data(StreamData {
+        channel: 0,
+        data: vec![0; 4_000_000].into(),
+    });
+    let silent = command("/hello silent expect 8000000", false);
+    assert_eq!(streamed(subject, silent, vec![piece.clone(), piece, end()]).await.1, 0);
     assert_eq!(
         streamed(subject, command("/hello exit 4", false), Vec::new()).await.1,
         4

@@ -6,6 +6,7 @@
 mod attaches;
 mod commands;
 mod messages;
+mod piped;
 mod slots;
 pub(super) mod snapshots;
 mod streaming;
@@ -37,6 +38,7 @@ use tokio::net::UnixStream;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 use trireme_proto::api::meta::v1::Quantity;
+use trireme_proto::cri::tasks::tasks_client::TasksClient;
 use trireme_proto::cri::v1 as cri;
 use trireme_proto::cri::v1::image_service_client::ImageServiceClient;
 use trireme_proto::cri::v1::runtime_service_client::RuntimeServiceClient;
@@ -61,6 +63,7 @@ pub struct CriRuntime {
     node: String,
     runtime: RuntimeServiceClient<Channel>,
     images: ImageServiceClient<Channel>,
+    tasks: TasksClient<Channel>,
     /// Details by container and sandbox id. Only unchangeable ones are cached.
     known: Mutex<Known>,
     commands: Commands,
@@ -122,6 +125,7 @@ impl CriRuntime {
             node: node.to_owned(),
             runtime: RuntimeServiceClient::new(channel.clone())
                 .max_decoding_message_size(limits::RUNTIME_ANSWER_MAX_BYTES),
+            tasks: TasksClient::new(channel.clone()),
             images: ImageServiceClient::new(channel).max_decoding_message_size(limits::RUNTIME_ANSWER_MAX_BYTES),
             known: Mutex::new(Known::default()),
             commands: Commands::default(),
@@ -379,6 +383,18 @@ impl CriRuntime {
             leftovers::kill_container(process, &self.socket).await;
         }
         or_gone(stopped.await)
+    }
+
+    /// Returns the runtime's own description of a container.
+    async fn container_details(&self, container_id: &str) -> Result<BTreeMap<String, String>, RuntimeError> {
+        let request = cri::ContainerStatusRequest {
+            container_id: container_id.to_owned(),
+            verbose: true,
+        };
+        let mut runtime = self.runtime.clone();
+        let asked = runtime.container_status(request);
+        let answer = call_within("reading a container", limits::DETAILS_CALL_TIMEOUT, asked).await?;
+        Ok(answer.info)
     }
 
     /// Returns the id of the process that holds a sandbox's namespaces.
@@ -831,14 +847,7 @@ impl Runtime for CriRuntime {
     }
 
     async fn main_process(&self, container_id: &str) -> Result<Option<i32>, RuntimeError> {
-        let request = cri::ContainerStatusRequest {
-            container_id: container_id.to_owned(),
-            verbose: true,
-        };
-        let mut runtime = self.runtime.clone();
-        let asked = runtime.container_status(request);
-        let answer = call_within("reading a container", limits::DETAILS_CALL_TIMEOUT, asked).await?;
-        Ok(messages::main_process(&answer.info))
+        Ok(messages::main_process(&self.container_details(container_id).await?))
     }
 
     async fn has_ended(&self, container_id: &str) -> Result<bool, RuntimeError> {

@@ -427,6 +427,9 @@ impl CriRuntime {
                 command: words,
                 streams,
             } => {
+                if let Some(command) = self.piped_command(container_id, words, streams).await? {
+                    return Ok(command.start(*streams, ends));
+                }
                 let request = cri::ExecRequest {
                     container_id: container_id.clone(),
                     cmd: words.clone(),

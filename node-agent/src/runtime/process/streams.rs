@@ -2,7 +2,7 @@
 
 use super::super::RuntimeError;
 use super::super::stream::{
-    Frame, PIECE_BYTES, StreamEnds, StreamRun, StreamTo, carry, copy, data, exited, failed, is_end_of_input,
+    Frame, PIECE_BYTES, StreamEnds, StreamRun, StreamTo, carry, copy, data, exited, failed, feed,
 };
 use super::records::{self, ContainerRecord, EXIT_FILE, RUNNING_FILE, RunningRecord};
 use super::terminal::Terminal;
@@ -19,7 +19,6 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
-use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
@@ -194,21 +193,12 @@ fn with_pipes(
         .spawn()
         .map_err(io("running a command"))?;
     let leader = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
-    let StreamEnds { mut input, output } = ends;
+    let StreamEnds { input, output } = ends;
     let run = async move {
         let mut group = Group { leader };
-        let mut stdin = child.stdin.take();
+        let stdin = child.stdin.take();
         let from_user = async {
-            while let Some(frame) = input.recv().await {
-                let is_closed = match (frame, &mut stdin) {
-                    // After an error, the command reads no more.
-                    (Frame::Data(StreamData { data, .. }), Some(pipe)) => pipe.write_all(&data).await.is_err(),
-                    (frame, _) => is_end_of_input(&frame),
-                };
-                if is_closed {
-                    stdin = None;
-                }
-            }
+            feed(input, stdin).await;
             std::future::pending::<()>().await;
         };
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
