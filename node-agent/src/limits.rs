@@ -113,6 +113,9 @@ pub(crate) const IMAGE_PULL_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) const CREDENTIAL_PROVIDER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Default maximum number of processes of one pod, in percent of the machine's.
 pub(crate) const POD_PROCESSES_DEFAULT_PERCENT: i64 = 50;
+/// Maximum number of processes of all pods together, in percent of the machine's. The agent and the runtime need the rest to
+/// evict a pod.
+pub(crate) const ALL_PODS_PROCESSES_PERCENT: i64 = 80;
 /// Default maximum number of pods of a node.
 pub(crate) const PODS_MAX_DEFAULT: u32 = 110;
 

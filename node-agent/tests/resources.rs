@@ -246,6 +246,43 @@ async fn pods_that_take_too_much_memory_or_fork_too_often_fail_and_neighbours_li
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_pod_with_most_processes_is_evicted_when_all_pods_reach_their_limit() {
+    on_containerd(|cluster, mut config| async move {
+        config.eviction_hard = "pid.available<10%".parse().unwrap();
+        let agent = Agent::start(&config);
+        cluster.put_pod(&pod("modest", "Always", &[]));
+        cluster.put_pod(&pod("greedy", "Always", &[&["child"; 40][..], &["pause"]].concat()));
+        let before = reported(&cluster, "uid-modest", is_ready).await;
+        reported(&cluster, "uid-greedy", is_ready).await;
+        let mut directories = groups("poduid-greedy").into_iter();
+        let greedy = directories.find(|group| group.join("pids.max").exists()).unwrap();
+        let number = |file: &str| {
+            std::fs::read_to_string(greedy.join(file))
+                .unwrap()
+                .trim()
+                .parse::<u32>()
+                .unwrap()
+        };
+        eventually("all children run", || async {
+            (number("pids.current") > 41).then_some(())
+        })
+        .await;
+        assert!(
+            number("../../pids.max") < 2 * number("pids.max"),
+            "two pods cannot take all"
+        );
+        // A lower limit stands in for thousands of processes.
+        std::fs::write(greedy.join("../../pids.max"), "40").unwrap();
+        let status = reported(&cluster, "uid-greedy", |status| status.reason == "Evicted").await;
+        assert!(status.message.contains("low on resource: pids"), "{}", status.message);
+        let after = reported(&cluster, "uid-modest", is_ready).await;
+        assert_eq!(started_at(&after), started_at(&before));
+        agent.stop().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_without_room_fails_and_a_running_pod_is_not_judged_again() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = TestCluster::new().await;

@@ -147,7 +147,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, default_value = "", hide_default_value = true, value_name = "LIST")]
     system_reserved: Reserved,
     /// Evict pods when the node has less left, such as memory.available<100Mi,nodefs.available<10%; empty for never (default:
-    /// as in Kubernetes)
+    /// as in Kubernetes, and pid.available<10%)
     #[arg(long, value_name = "LIST")]
     eviction_hard: Option<EvictionThresholds>,
     /// Used part of the disk above which unused images are removed, in percent; 100 for never

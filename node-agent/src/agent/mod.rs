@@ -332,8 +332,12 @@ fn protect_from_memory_shortage() {
 
 /// Returns the maximum number of processes of one pod. Without one, a pod that forks without end stops the whole machine.
 fn pod_processes_max(config: &AgentConfig) -> Option<i64> {
-    let of_machine = || Some(crate::usage::processes()?.capacity * limits::POD_PROCESSES_DEFAULT_PERCENT / 100);
+    let of_machine = || share_of_processes(limits::POD_PROCESSES_DEFAULT_PERCENT);
     config.pod_processes_max.map(i64::from).or_else(of_machine)
+}
+
+fn share_of_processes(percent: i64) -> Option<i64> {
+    Some(crate::usage::processes()?.capacity * percent / 100)
 }
 
 /// Creates the control group of all pods, with what the machine has for them.
@@ -344,7 +348,7 @@ async fn prepare_groups(config: &AgentConfig, names: GroupNames, shares: &Shares
         cpu_shares: cpu_shares(usable("cpu")),
         cpu_quota_micros: None,
         memory_bytes: Some(usable("memory") / 1_000),
-        processes: None,
+        processes: share_of_processes(limits::ALL_PODS_PROCESSES_PERCENT),
     };
     if let Err(error) = groups.prepare(&all).await {
         // Pods that need their own groups fail with the same error.

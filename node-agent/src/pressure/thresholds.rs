@@ -125,7 +125,7 @@ enum Bound {
 pub struct EvictionThresholds(BTreeMap<Signal, Bound>);
 
 impl Default for EvictionThresholds {
-    /// The kubelet's defaults.
+    /// The kubelet's defaults, and a threshold for process ids.
     fn default() -> Self {
         let percent = |percent: i64| Bound::Millionths(percent * 10_000);
         Self(BTreeMap::from([
@@ -134,6 +134,7 @@ impl Default for EvictionThresholds {
             (Signal::NodefsInodesFree, percent(5)),
             (Signal::ImagefsAvailable, percent(15)),
             (Signal::ImagefsInodesFree, percent(5)),
+            (Signal::PidAvailable, percent(10)),
         ]))
     }
 }

@@ -5,6 +5,7 @@
 
 use super::rate::Counters;
 pub(super) use crate::cgroups::ROOT;
+use crate::pressure::{Signal, Supplies, Supply};
 use std::path::{Path, PathBuf};
 
 const NANOS_PER_MICRO: u64 = 1_000;
@@ -91,8 +92,32 @@ pub(crate) fn memory_of_group(root: &Path, group: &Path) -> Option<u64> {
 
 /// Returns the number of threads in a group. `group` is its path in the hierarchies below `root`.
 pub(crate) fn threads_of_group(root: &Path, group: &Path) -> Option<u64> {
-    let read = |hierarchy: &Path| number(&hierarchy.join(group).join("pids.current"));
-    read(&root.join("pids")).or_else(|| read(root))
+    number_of_group(root, group, "pids", "pids.current")
+}
+
+/// Returns the memory and the process ids that a group has left below its limits.
+pub(crate) fn supplies_of_group(root: &Path, group: &Path) -> Supplies {
+    let read = |controller, file| number_of_group(root, group, controller, file);
+    let memory_max = read("memory", "memory.limit_in_bytes").or_else(|| read("memory", "memory.max"));
+    let measured = [
+        (Signal::MemoryAvailable, memory_max, memory_of_group(root, group)),
+        (
+            Signal::PidAvailable,
+            read("pids", "pids.max"),
+            threads_of_group(root, group),
+        ),
+    ];
+    let supplies = measured.into_iter().filter_map(|(signal, limit, used)| {
+        let capacity = i64::try_from(limit?).ok()?;
+        let available = capacity - i64::try_from(used?).ok()?;
+        Some((signal, Supply { available, capacity }))
+    });
+    supplies.collect()
+}
+
+fn number_of_group(root: &Path, group: &Path, controller: &str, file: &str) -> Option<u64> {
+    let read = |hierarchy: &Path| number(&hierarchy.join(group).join(file));
+    read(&root.join(controller)).or_else(|| read(root))
 }
 
 /// Returns the container's directory for one controller. Each line of `groups` is `number:controllers:path`; in v2, number
@@ -237,5 +262,28 @@ mod tests {
 
         std::fs::remove_dir_all(root.path().join("memory")).unwrap();
         assert_eq!(group.read(), None, "the container has ended");
+    }
+
+    #[test]
+    fn a_group_has_a_supply_for_each_limit() {
+        let root = tempfile::tempdir().unwrap();
+        let files = [
+            ("memory.max", "1000"),
+            ("memory.current", "900"),
+            ("memory.stat", "inactive_file 200"),
+            ("pids.max", "max"),
+            ("pids.current", "7"),
+        ];
+        for (file, text) in files {
+            std::fs::write(root.path().join(file), text).unwrap();
+        }
+        let memory = Supply {
+            available: 300,
+            capacity: 1_000,
+        };
+        assert_eq!(
+            supplies_of_group(root.path(), Path::new("")),
+            Supplies::from([(Signal::MemoryAvailable, memory)])
+        );
     }
 }

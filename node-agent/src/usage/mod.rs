@@ -15,7 +15,7 @@ mod rate;
 mod summary;
 mod text;
 
-pub(crate) use self::cgroup::{memory_of_group, threads_of_group};
+pub(crate) use self::cgroup::{memory_of_group, supplies_of_group, threads_of_group};
 pub(crate) use machine::{memory, processes};
 
 use self::cgroup::ControlGroup;

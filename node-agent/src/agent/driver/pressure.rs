@@ -100,10 +100,18 @@ impl Driver {
             Arc::clone(&self.relief.image_directory),
         );
         let measurer = self.relief.measurer.clone();
+        let all_pods = self.context.node.groups.all_pods().path();
         self.tasks.spawn(async move {
             let measured = files.iter().filter(|files| files.is_limited || is_complete);
             let measured: Vec<PodFiles> = measured.cloned().collect();
-            let survey = survey(runtime.as_ref(), (nodefs, &images), (&measurer, measured), is_complete).await;
+            let survey = survey(
+                runtime.as_ref(),
+                (nodefs, &images),
+                all_pods,
+                (&measurer, measured),
+                is_complete,
+            )
+            .await;
             let _ = events.send(Event::Measured(survey)).await;
         });
     }
@@ -284,6 +292,7 @@ impl Driver {
 async fn survey(
     runtime: &dyn Runtime,
     (nodefs, image_directory): (PathBuf, &OnceCell<Option<PathBuf>>),
+    all_pods: PathBuf,
     (measurer, files): (&PodMeasurer, Vec<PodFiles>),
     is_complete: bool,
 ) -> Survey {
@@ -310,7 +319,7 @@ async fn survey(
     }
     let measured = measurer.measure(jobs, limits::SURVEY_MEASUREMENT_TIMEOUT).await;
     // The supplies come last, because a shortage can end while the pods are measured.
-    let of_node = tokio::task::spawn_blocking(move || (all_in_use(&nodefs), supplies(nodefs, imagefs)));
+    let of_node = tokio::task::spawn_blocking(move || (all_in_use(&nodefs), supplies(nodefs, imagefs, &all_pods)));
     let Ok((whole_disk, supplies)) = of_node.await else {
         return Survey::default();
     };
@@ -329,10 +338,20 @@ async fn survey(
 }
 
 /// Measures what the node has left. Touches no path of a pod.
-fn supplies(nodefs: PathBuf, imagefs: Option<PathBuf>) -> Supplies {
-    let mut supplies = Supplies::new();
-    supplies.extend(usage::memory().map(|supply| (Signal::MemoryAvailable, supply)));
-    supplies.extend(usage::processes().map(|supply| (Signal::PidAvailable, supply)));
+///
+/// The control group `all_pods` can run out before the machine does, so the smaller supply counts.
+fn supplies(nodefs: PathBuf, imagefs: Option<PathBuf>, all_pods: &Path) -> Supplies {
+    let mut supplies = usage::supplies_of_group(Path::new(cgroups::ROOT), all_pods);
+    for (signal, of_machine) in [
+        (Signal::MemoryAvailable, usage::memory()),
+        (Signal::PidAvailable, usage::processes()),
+    ] {
+        let both = of_machine.into_iter().chain(supplies.remove(&signal));
+        supplies.extend(
+            both.min_by_key(|supply| supply.available)
+                .map(|supply| (signal, supply)),
+        );
+    }
     let systems = [
         (Some(nodefs), [Signal::NodefsAvailable, Signal::NodefsInodesFree]),
         (imagefs, [Signal::ImagefsAvailable, Signal::ImagefsInodesFree]),
