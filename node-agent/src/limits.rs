@@ -360,6 +360,8 @@ pub(crate) const DNS_TCP_IDLE: Duration = Duration::from_secs(10);
 pub(crate) const DNS_UPSTREAMS_MAX: usize = 3;
 /// Time that one of them has for its answer. Clients usually give up after 5 s.
 pub(crate) const DNS_UPSTREAM_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Time that all of them have together.
+pub(crate) const DNS_ALL_UPSTREAMS_TIMEOUT: Duration = Duration::from_millis(4_500);
 /// Time for which a name server that did not answer is asked only after the others.
 pub(crate) const DNS_UPSTREAM_REST: Duration = Duration::from_secs(10);
 /// Longest time for which answers of the host's name servers are remembered, in seconds.

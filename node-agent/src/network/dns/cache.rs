@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::limits;
 
 /// Length of the id with which a message begins. Each query has another one.
-const ID_BYTES: usize = 2;
+pub(super) const ID_BYTES: usize = 2;
 /// Bytes of a record's TTL and of the length of its data, which follows.
 const TTL_TO_DATA_BYTES: usize = 6;
 

@@ -12,9 +12,9 @@ use domain::rdata::{A, Aaaa};
 use nix::net::if_::if_nametoindex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
-use super::cache::Cache;
+use super::cache::{Cache, ID_BYTES};
 use super::zone::Record;
 use crate::limits;
 use crate::pod::dns::{HOST_FILE, UPSTREAM_FILE, name_servers};
@@ -35,6 +35,13 @@ struct Memory {
     answers: Cache,
     /// Name servers that did not answer, and when.
     silent: BTreeMap<SocketAddr, Instant>,
+}
+
+impl Memory {
+    fn is_silent(&self, server: &SocketAddr, now: Instant) -> bool {
+        let since = self.silent.get(server);
+        since.is_some_and(|since| now.duration_since(*since) < limits::DNS_UPSTREAM_REST)
+    }
 }
 
 impl Upstream {
@@ -58,17 +65,18 @@ impl Upstream {
             return Some(known);
         }
         let mut failure = None;
-        for server in self.servers() {
-            let answer = async {
-                let response = if is_udp {
-                    over_udp(server, query).await
-                } else {
-                    over_tcp(server, query).await
-                };
-                response.ok()
+        let servers = self.servers();
+        let deadline = Instant::now() + limits::DNS_ALL_UPSTREAMS_TIMEOUT;
+        for (index, &server) in servers.iter().enumerate() {
+            // The last one gets the rest of the time: a name that it has not cached can take seconds.
+            let now = Instant::now();
+            let is_last_hope = index + 1 == servers.len() && !self.memory().is_silent(&server, now);
+            let until = if is_last_hope {
+                deadline
+            } else {
+                now + limits::DNS_UPSTREAM_TIMEOUT
             };
-            let answer = timeout(limits::DNS_UPSTREAM_TIMEOUT, answer).await;
-            let Ok(Some(response)) = answer else {
+            let Ok(Ok(response)) = timeout_at(until, exchange(server, query, is_udp)).await else {
                 self.memory().silent.insert(server, Instant::now());
                 continue;
             };
@@ -119,11 +127,7 @@ impl Upstream {
         }
         let (memory, now) = (self.memory(), Instant::now());
         // Otherwise every query would wait for one that has failed.
-        let is_silent = |server: &SocketAddr| {
-            let since = memory.silent.get(server);
-            since.is_some_and(|since| now.duration_since(*since) < limits::DNS_UPSTREAM_REST)
-        };
-        servers.sort_by_key(is_silent);
+        servers.sort_by_key(|server| memory.is_silent(server, now));
         servers
     }
 }
@@ -135,6 +139,21 @@ fn parse_server(text: &str) -> Option<SocketAddr> {
     };
     let number = interface.parse().or_else(|_| if_nametoindex(interface));
     Some(SocketAddrV6::new(address.parse().ok()?, PORT, 0, number.ok()?).into())
+}
+
+/// Sends a query under a random id. A pod that knew the id could forge the response, for all pods of the node (RFC 5452).
+async fn exchange(server: SocketAddr, query: &[u8], is_udp: bool) -> std::io::Result<Vec<u8>> {
+    let (id, question) = query
+        .split_at_checked(ID_BYTES)
+        .ok_or(std::io::ErrorKind::InvalidInput)?;
+    let query = [&rand::random::<[u8; ID_BYTES]>(), question].concat();
+    let mut response = if is_udp {
+        over_udp(server, &query).await?
+    } else {
+        over_tcp(server, &query).await?
+    };
+    response[..ID_BYTES].copy_from_slice(id);
+    Ok(response)
 }
 
 async fn over_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
@@ -183,7 +202,6 @@ fn is_response_to(query: &[u8], response: &[u8]) -> bool {
 fn compose(name: &str, rtype: Type) -> Option<Vec<u8>> {
     let name = Name::vec_from_str(name).ok()?;
     let mut builder = MessageBuilder::new_vec();
-    builder.header_mut().set_id(rand::random());
     builder.header_mut().set_rd(true);
     let mut question = builder.question();
     question.push((name, rtype)).ok()?;
@@ -247,4 +265,24 @@ fn name_servers_can_be_on_one_link() {
         let server = parse_server(text).map(|server| server.to_string());
         assert_eq!(server.as_deref(), expected, "{text}");
     }
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn a_pod_does_not_choose_the_id_that_the_name_server_sees() {
+    let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let query = compose("a.example", Rtype::A).unwrap();
+    let mut ids = std::collections::BTreeSet::new();
+    for _ in 0..8 {
+        let serve = async {
+            let mut message = [0; 512];
+            let (length, client) = server.recv_from(&mut message).await.unwrap();
+            ids.insert(message[..ID_BYTES].to_vec());
+            message[2] |= 0x80;
+            server.send_to(&message[..length], client).await.unwrap();
+        };
+        let (response, ()) = tokio::join!(exchange(server.local_addr().unwrap(), &query, true), serve);
+        assert!(is_response_to(&query, &response.unwrap()));
+    }
+    assert!(ids.len() > 1, "{ids:?}");
 }
