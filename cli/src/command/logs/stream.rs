@@ -87,8 +87,7 @@ impl<'s> Stream<'s> {
     /// Prints only lines after this time.
     pub(super) fn after(mut self, time: Option<Timestamp>) -> Self {
         if let Some(time) = time {
-            let age = Timestamp::now().as_second() - time.as_second();
-            self.request.since_seconds = Some(age.max(0) + 1);
+            self.ask_from(time);
             self.strip |= !self.request.timestamps;
             self.request.timestamps = true;
             self.last = Some(time);
@@ -163,9 +162,14 @@ impl<'s> Stream<'s> {
         let Some(last) = self.last else {
             return;
         };
-        let elapsed = Timestamp::now().as_second() - last.as_second();
-        self.request.since_seconds = Some(elapsed.max(0) + 2);
+        self.ask_from(last);
         self.request.tail_lines = None;
+    }
+
+    fn ask_from(&mut self, time: Timestamp) {
+        let age = Timestamp::now().as_second() - time.as_second();
+        self.request.since_seconds = Some(age.max(0) + 2);
+        self.request.since_time_seconds = Some(time.as_second());
     }
 
     async fn receive(&mut self) -> Result<(), ClientError> {

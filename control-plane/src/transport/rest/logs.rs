@@ -113,13 +113,13 @@ fn parse(query: &Query, now: Time) -> Result<LogOptions, ApiError> {
     if !errors.is_empty() {
         return Err(ApiError::invalid_options("PodLogOptions", &errors));
     }
-    let since = match since_time {
-        "" => since_seconds,
+    let since_time_seconds = match since_time {
+        "" => None,
         text => {
             let then: jiff::Timestamp = text
                 .parse()
                 .map_err(|_| ApiError::bad_request(format!("sinceTime is {text:?}, which is no time of RFC 3339")))?;
-            Some((now.seconds - then.as_second()).max(1))
+            Some(then.as_second())
         }
     };
     Ok(LogOptions {
@@ -128,7 +128,8 @@ fn parse(query: &Query, now: Time) -> Result<LogOptions, ApiError> {
             previous: yes("previous"),
             timestamps: yes("timestamps"),
             tail_lines,
-            since_seconds: since,
+            since_seconds: since_seconds.or(since_time_seconds.map(|then| (now.seconds - then).max(1))),
+            since_time_seconds,
             ..LogsRequest::default()
         },
         limit_bytes: limit_bytes.and_then(|bytes| u64::try_from(bytes).ok()),
@@ -160,6 +161,8 @@ mod tests {
         assert_eq!(since("sinceTime=2027-01-15T07:59:00Z"), Some(60));
         assert_eq!(since("sinceTime=2028-01-15T07:59:00Z"), Some(1));
         assert_eq!(since(""), None);
+        let future = options("sinceTime=2027-01-15T08:01:00Z").expect("read").request;
+        assert_eq!(future.since_time_seconds, Some(NOW.seconds + 60));
     }
 
     #[test]

@@ -55,11 +55,10 @@ impl Driver {
 
     pub(super) fn send_log(&mut self, server: String, command: v1::FetchLogs) {
         let logs = command.logs.unwrap_or_default();
+        let by_age = logs.since_seconds.map(|age| wall_now().seconds().saturating_sub(age));
         let options = LogOptions {
             tail_lines: logs.tail_lines.map(|lines| u64::try_from(lines).unwrap_or(0)),
-            since: logs
-                .since_seconds
-                .map(|seconds| Moment::from_seconds(wall_now().seconds().saturating_sub(seconds))),
+            since: logs.since_time_seconds.or(by_age).map(Moment::from_seconds),
             timestamps: logs.timestamps,
         };
         let uid = self.own_uid(&command.pod_uid);
