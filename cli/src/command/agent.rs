@@ -12,7 +12,8 @@ use trireme_node_agent::{
     AgentConfig, AgentError, EvictionThresholds, NetworkPlugin, Reserved, RuntimeChoice, ShutdownGrace, StaticPods,
 };
 
-use crate::command::server::{host_name, parse_token, stop_on_signal};
+use crate::command::server::{default_name, parse_token, stop_on_signal};
+use crate::config_file::Daemon;
 use crate::config_file::flags::FileFlags;
 use crate::config_watch::{restart_on_change, start_again};
 use crate::error_id::ErrorId;
@@ -79,7 +80,7 @@ pub(crate) struct AgentArgs {
     /// The join token
     #[arg(long, env = "TRIREME_TOKEN", hide_env_values = true)]
     token: Option<String>,
-    /// The node's name, unique in the cluster (default: the host's name)
+    /// The node's name, unique in the cluster (default: the host's name at the first start)
     #[arg(long)]
     name: Option<String>,
     /// The agent's data directory
@@ -180,7 +181,9 @@ pub(crate) fn choose(kind: RuntimeKind, socket: Option<PathBuf>) -> RuntimeChoic
 impl AgentArgs {
     /// Turns the flags into a configuration.
     pub(crate) fn config(self) -> Result<AgentConfig, Failure> {
-        let name = self.name.map_or_else(host_name, Ok)?;
+        let name = self
+            .name
+            .map_or_else(|| default_name(Daemon::Agent, &self.data_dir), Ok)?;
         let mut config = AgentConfig::new(name, self.data_dir, self.join);
         if let Some(token) = &self.token {
             parse_token(token)?;

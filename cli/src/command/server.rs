@@ -19,6 +19,7 @@ use trireme_control_plane::{
     ServerConfig, ServerError, Start, TokenReviewVersion, TokenWebhookConfig,
 };
 
+use crate::config_file::Daemon;
 use crate::config_file::flags::FileFlags;
 use crate::error_id::ErrorId;
 use crate::exit::{Exit, Failure};
@@ -54,7 +55,7 @@ pub(crate) struct ServerArgs {
     /// Name or id of the dead or quarantined server to replace
     #[arg(long, value_name = "NAME", requires = "join")]
     replace: Option<String>,
-    /// The server's name, unique in the cluster (default: the host's name)
+    /// The server's name, unique in the cluster (default: the host's name at the first start)
     #[arg(long)]
     name: Option<String>,
     /// The server's data directory
@@ -187,7 +188,9 @@ impl ServerArgs {
                 .unwrap_or_else(|| own_address(self.join.first().map(String::as_str)).to_string()),
         };
         let mut config = ServerConfig {
-            name: self.name.map_or_else(host_name, Ok)?,
+            name: self
+                .name
+                .map_or_else(|| default_name(Daemon::Server, &self.data_dir), Ok)?,
             data_dir: self.data_dir,
             start,
             listen: self.listen,
@@ -331,6 +334,15 @@ pub(crate) fn parse_token(token: &str) -> Result<Token, Failure> {
     token.parse().map_err(|error: trireme_client::token::TokenError| {
         Failure::usage(error.to_string()).help("copy the whole token, or create a new one with `trireme token create`")
     })
+}
+
+/// Returns the name that a server or agent has had so far, or else the host's. DHCP and cloud-init can rename a host.
+pub(crate) fn default_name(daemon: Daemon, data_dir: &Path) -> Result<String, Failure> {
+    let known = match daemon {
+        Daemon::Server => identity_in(data_dir).map(|identity| identity.name),
+        Daemon::Agent => trireme_node_agent::joined_name(data_dir),
+    };
+    known.map_or_else(host_name, Ok)
 }
 
 /// Returns the host's name if it is valid as an object name.

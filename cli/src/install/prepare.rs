@@ -10,7 +10,7 @@ use super::plan::{self, Plan};
 use super::target::Target;
 use super::{machine, service};
 use crate::args;
-use crate::command::server::{host_name, identity_in, known_host};
+use crate::command::server::{default_name, known_host};
 use crate::config_file::flags::parse_alone;
 use crate::config_file::{ConfigFile, DEFAULT_PATH, Daemon, Settings, edit};
 use crate::exit::{Exit, Failure};
@@ -38,8 +38,7 @@ pub(crate) async fn prepare(
     let host = if is_image {
         None
     } else {
-        let known = identity_in(plan::data_dir(daemon, &merged(&given))).map(|identity| identity.name);
-        Some(known.filter(|_| daemon == Daemon::Server).map_or_else(host_name, Ok)?)
+        Some(default_name(daemon, plan::data_dir(daemon, &merged(&given)))?)
     };
     let plan = Plan::new(daemon, given, &present, host.as_deref())?;
     let section = merged(&plan.lasting);

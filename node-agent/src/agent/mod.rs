@@ -37,7 +37,7 @@ use crate::runtime::containerd::{Containerd, ContainerdConfig, ContainerdError};
 use crate::runtime::cri::CriRuntime;
 use crate::runtime::process::ProcessRuntime;
 use crate::runtime::{Runtime, RuntimeError, RuntimeVersion};
-use crate::session::connection::{Cluster, Credentials, join_cluster};
+use crate::session::connection::{Cluster, Credentials, all_addresses, join_cluster};
 use crate::session::event_recorder::EventRecorder;
 use crate::session::identity::{IdentityStore, Validity};
 use crate::time::wall_now;
@@ -221,7 +221,9 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
     crate::paths::remove_tree(&layout.arriving_images()).map_err(unusable)?;
     import_operator_images(config, &layout, runtime.as_ref()).await;
     let cluster = Cluster::new(&credentials, Some(store), config.register_node)?;
-    let cluster = cluster.with_switcher(Arc::clone(&config.switcher));
+    let cluster = cluster
+        .with_switcher(Arc::clone(&config.switcher))
+        .with_join_addresses(&config.servers);
     let capacity = node::measure(layout.root());
     let addresses = match &config.addresses[..] {
         [] => vec![node::own_address(&credentials.servers)],
@@ -421,14 +423,7 @@ async fn credentials(config: &AgentConfig, store: &IdentityStore) -> Result<Cred
     if let Some(mut stored) = store.load().map_err(unusable)? {
         let has_ended = Validity::of(&stored.identity.cert_pem).is_none_or(|validity| validity.has_ended(wall_now()));
         if !has_ended {
-            // Add the configured addresses to the stored ones: they may be newer.
-            let missing: Vec<String> = config
-                .servers
-                .iter()
-                .filter(|server| !stored.servers.contains(server))
-                .cloned()
-                .collect();
-            stored.servers.extend(missing);
+            stored.servers = all_addresses(&stored.servers, &config.servers);
             return Ok(stored);
         }
         if config.token.is_none() {

@@ -62,6 +62,8 @@ pub(crate) struct Cluster {
     store: Option<IdentityStore>,
     /// Create the Node object.
     register_node: bool,
+    /// Addresses from `--join`.
+    join_addresses: Arc<[String]>,
     switcher: Arc<Switcher>,
 }
 
@@ -84,8 +86,15 @@ impl Cluster {
             client: Client::new(config)?,
             store,
             register_node,
+            join_addresses: Arc::default(),
             switcher: Arc::default(),
         })
+    }
+
+    /// Uses these addresses beside those that the servers announce. Behind a forwarded port, they are the only ones that work.
+    pub(crate) fn with_join_addresses(mut self, addresses: &[String]) -> Self {
+        self.join_addresses = addresses.into();
+        self
     }
 
     /// Lets the agent take the orders of upgrades.
@@ -125,7 +134,9 @@ impl Cluster {
 
     /// Stores and uses the list of servers that the cluster sent.
     pub(crate) fn set_servers(&self, servers: &[String]) {
-        self.client.connection().set_endpoints(servers);
+        self.client
+            .connection()
+            .set_endpoints(&all_addresses(servers, &self.join_addresses));
         let stored = self.store.as_ref().map_or(Ok(()), |store| store.save_servers(servers));
         if let Err(error) = stored {
             tracing::warn!(%error, "cannot store the list of servers");
@@ -257,6 +268,12 @@ pub(crate) enum RenewError {
     Use(#[from] trireme_client::ConfigError),
 }
 
+/// Returns the addresses that the servers announce, and then the other configured ones.
+pub(crate) fn all_addresses(announced: &[String], configured: &[String]) -> Vec<String> {
+    let others = configured.iter().filter(|address| !announced.contains(address));
+    announced.iter().chain(others).cloned().collect()
+}
+
 /// Joins the cluster with a token. Retries while no server can be reached.
 pub(crate) async fn join_cluster(
     node: &str,
@@ -279,11 +296,7 @@ pub(crate) async fn join_cluster(
         };
         match join(params).await {
             Ok(joined) => {
-                let servers = if joined.servers.is_empty() {
-                    servers.to_vec()
-                } else {
-                    joined.servers
-                };
+                let servers = all_addresses(&joined.servers, servers);
                 return Ok(Credentials {
                     identity: joined.identity,
                     ca_pem: joined.ca_pem,

@@ -5,7 +5,7 @@ use crate::limits;
 use crate::paths::{Layout, make_private_directory, replace_file};
 use crate::time::{Moment, wall_now};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use trireme_client::Identity;
 use x509_parser::pem::parse_x509_pem;
 
@@ -76,10 +76,10 @@ impl IdentityStore {
         let (Some(identity), Some(ca_pem)) = (read(IDENTITY_FILE)?, read(CA_FILE)?) else {
             return Ok(None);
         };
-        let servers = match read(SERVERS_FILE)? {
-            Some(text) => serde_json::from_str(&text)?,
-            None => Vec::new(),
-        };
+        // Without a readable list, the agent starts with the addresses from `--join`.
+        let servers = read(SERVERS_FILE)?
+            .and_then(|text| serde_json::from_str(&text).ok())
+            .unwrap_or_default();
         let Some(identity) = split_identity(&identity) else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -140,6 +140,16 @@ impl IdentityStore {
         }
         replace_file(&path, content, SECRET_MODE)
     }
+}
+
+/// Returns the name under which the agent with this data directory has joined its cluster.
+#[must_use]
+pub fn joined_name(data_dir: &Path) -> Option<String> {
+    let text = std::fs::read(Layout::new(data_dir.to_owned()).identity().join(IDENTITY_FILE)).ok()?;
+    let (_, pem) = parse_x509_pem(&text).ok()?;
+    let certificate = pem.parse_x509().ok()?;
+    let user = certificate.subject().iter_common_name().next()?.as_str().ok()?;
+    user.strip_prefix("system:node:").map(str::to_owned)
 }
 
 /// Splits the file. The key is its last block.
@@ -217,6 +227,8 @@ mod tests {
         assert_eq!(loaded.servers, credentials.servers);
         let file = directory.path().join("identity").join(IDENTITY_FILE);
         assert_eq!(std::fs::metadata(file).unwrap().permissions().mode() & 0o777, 0o600);
+        store.write(SERVERS_FILE, b"").unwrap();
+        assert!(store.load().unwrap().unwrap().servers.is_empty());
     }
 
     #[test]
@@ -236,5 +248,23 @@ mod tests {
         std::fs::remove_dir(&obstacle).unwrap();
         store.save_renewed(&identity, "new").unwrap();
         assert_eq!(authorities(), "new");
+    }
+
+    #[test]
+    fn the_certificate_has_the_name_of_the_node() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(joined_name(directory.path()), None);
+        let mut params = rcgen::CertificateParams::default();
+        params
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, "system:node:old-host");
+        let key = rcgen::KeyPair::generate().unwrap();
+        let identity = Identity {
+            cert_pem: params.self_signed(&key).unwrap().pem(),
+            key_pem: key.serialize_pem(),
+        };
+        let store = IdentityStore::open(&Layout::new(directory.path().to_owned())).unwrap();
+        store.save_identity(&identity).unwrap();
+        assert_eq!(joined_name(directory.path()).as_deref(), Some("old-host"));
     }
 }
