@@ -459,9 +459,18 @@ impl AccountTokens {
     }
 
     /// Waits until the world shows everything that was stored before this call.
-    async fn catch_up(&self) -> Result<(), ApiError> {
+    async fn catch_up(&self) -> Result<i64, ApiError> {
         let revision = latest_revision(&*self.kv).await?;
-        self.world.wait_for(revision).await
+        self.world.wait_for(revision).await?;
+        Ok(revision)
+    }
+
+    /// Waits for the cluster's revision if this server has lost contact, and returns that revision. It may have missed a revocation.
+    pub(super) async fn catch_up_if_outdated(&self) -> Result<Option<i64>, ApiError> {
+        if Contact::of(&*self.kv).check_current().is_ok() {
+            return Ok(None);
+        }
+        self.catch_up().await.map(Some)
     }
 }
 

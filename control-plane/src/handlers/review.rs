@@ -40,6 +40,10 @@ pub(crate) async fn answer(
     now: Time,
 ) -> Result<Box<dyn Object>, ApiError> {
     let mut review = prepared(identity, namespace, review)?;
+    // Other servers let their callers in by this answer.
+    if let Some(revision) = tokens.catch_up_if_outdated().await? {
+        identity.authorizer().reach(revision).await;
+    }
     if let Some(review) = review.downcast_mut::<TokenReview>() {
         tokens.review(review).await?;
     } else {
