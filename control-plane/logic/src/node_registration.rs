@@ -128,6 +128,13 @@ pub fn belongs_to(node: &Node, installation: Option<&str>) -> bool {
     annotation(node, INSTALLATION).is_none_or(|owner| installation == Some(owner))
 }
 
+/// True if an agent of this installation has registered the node, and so gets its pods (I6). A certificate alone is not enough
+/// for a Node that an administrator made: the join token may have been revoked since.
+#[must_use]
+pub fn is_registered_by(node: &Node, installation: Option<&str>) -> bool {
+    belongs_to(node, installation) && !may_join(node, None)
+}
+
 /// True if a new certificate for the name of this Node may be given to an agent of this installation. That takes the
 /// installation that owns the name, or a Node that an administrator made and no agent has used yet.
 #[must_use]

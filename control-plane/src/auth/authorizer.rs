@@ -65,7 +65,7 @@ pub trait NodeObjects: Send + Sync + 'static {
 pub enum NodeName {
     /// The node belongs to the installation in the certificate.
     Own,
-    /// There is no such node. Pods that still name it belong to an agent that is unknown now.
+    /// No agent has registered such a node. Pods that name it belong to an agent that is unknown now.
     Free,
     /// The node belongs to another installation.
     Taken,

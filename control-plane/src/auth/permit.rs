@@ -398,7 +398,7 @@ fn forbidden_request(identity: &Identity, info: &RequestInfo) -> ApiError {
     let error = forbidden(identity, info.verb(), info.kind(), info.subresource(), info.key());
     let cause = match node_name_of(identity) {
         Some(NodeName::Taken) => "the node name belongs to another installation of the agent",
-        Some(NodeName::Free) => "the node does not exist",
+        Some(NodeName::Free) => "the node is not registered",
         Some(NodeName::Own) | None => return error,
     };
     ApiError::forbidden(format!("{}: {cause}", error.message()))

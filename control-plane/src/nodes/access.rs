@@ -5,7 +5,13 @@
 
 use std::sync::{Arc, Weak};
 
-use trireme_logic::{kind::metadata_of, node_registration::belongs_to, object::ObjectKey, rbac::Access, world::World};
+use trireme_logic::{
+    kind::metadata_of,
+    node_registration::{belongs_to, is_registered_by},
+    object::ObjectKey,
+    rbac::Access,
+    world::World,
+};
 use trireme_proto::{
     api::core::v1::{Node, Pod},
     v1::AssignedKind,
@@ -37,9 +43,9 @@ impl NodeObjects for WorldNodeObjects {
 
     fn name_of(&self, node: &str, installation: Option<&str>) -> NodeName {
         let name_in = |world: &World| match world.get::<Node>(&ObjectKey::new("", node)) {
-            Some(node) if belongs_to(node, installation) => NodeName::Own,
-            Some(_) => NodeName::Taken,
-            None => NodeName::Free,
+            Some(node) if is_registered_by(node, installation) => NodeName::Own,
+            Some(node) if !belongs_to(node, installation) => NodeName::Taken,
+            Some(_) | None => NodeName::Free,
         };
         self.0.upgrade().map_or(NodeName::Free, |world| world.read(name_in))
     }

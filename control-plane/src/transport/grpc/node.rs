@@ -26,7 +26,7 @@ use trireme_logic::{
         settings::NetworkSettings,
         state::{EntryKey, Step},
     },
-    node_registration::{belongs_to, foreign_range, withhold_taken_ranges},
+    node_registration::{belongs_to, foreign_range, is_registered_by, withhold_taken_ranges},
     object::{KindOps, Object, ObjectKey},
     world::World,
 };
@@ -690,7 +690,8 @@ impl NodeAgentService {
         let mut current = |sent: &SentSet| {
             self.world.read(|world| {
                 is_owner = match world.get::<Node>(&ObjectKey::new("", node)) {
-                    Some(present) => belongs_to(present, installation),
+                    Some(present) if is_owner => belongs_to(present, installation),
+                    Some(present) => is_registered_by(present, installation),
                     None => is_owner || !world.is_node_missing(node),
                 };
                 if is_owner {

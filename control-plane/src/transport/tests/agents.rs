@@ -262,3 +262,21 @@ async fn names_that_have_not_registered_count_as_nodes() {
     revoke(&server, &first.id).await;
     assert!(registry.enrol_node("n3", None, &second.id, most).await.is_ok());
 }
+
+#[tokio::test]
+async fn the_pods_of_a_prepared_node_go_only_to_an_agent_that_has_registered() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let mut node = Node::default();
+    node.metadata.get_or_insert_default().name = "n1".to_owned();
+    Api::<Node>::all(&admin).create(&node).await.expect("created");
+    let pods = |client| Api::<Pod>::namespaced(client, "default");
+    pods(&admin).create(&mk_bound_pod("web", "n1")).await.expect("created");
+    let agent = Agent::join(&server, "n1", "first").await.expect("joined");
+    let mut assignments = agent.assignments().await.expect("a stream");
+    assert_eq!(pods_of(&next(&mut assignments).await.expect("a set")), []);
+    pods(&agent.client).get("web").await.expect_err("refused");
+    let _session = agent.register().await.expect("registered");
+    assert_eq!(pods_of(&next(&mut assignments).await.expect("the pod")).len(), 1);
+    pods(&agent.client).get("web").await.expect("its own");
+}
