@@ -483,7 +483,8 @@ fn hash_of(path: &Path, length: u64) -> io::Result<crc32fast::Hasher> {
 fn remove_partials(directory: &Path, unwanted: impl Fn(&Path) -> bool) -> io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
-        if unwanted(&path) {
+        // A directory is not ours: `lost+found`, or one of a backup tool.
+        if unwanted(&path) && !path.is_dir() {
             std::fs::remove_file(path)?;
         }
     }
@@ -594,5 +595,12 @@ mod tests {
         assert!(export.is_wanted(), "server 3 does not have it");
         export.set_done(3);
         assert!(!export.is_wanted());
+    }
+
+    #[test]
+    fn a_foreign_directory_does_not_stop_the_start() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir(directory.path().join("lost+found")).unwrap();
+        prepare(directory.path()).unwrap();
     }
 }
