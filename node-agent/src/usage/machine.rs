@@ -92,10 +92,12 @@ fn running_threads(loadavg: &str) -> Option<i64> {
     all.parse().ok()
 }
 
-/// Returns the used memory without inactive file caches.
+/// Returns the used memory without inactive file caches, and without the kernel's caches of names and inodes. Those grow until
+/// memory is full, so an idle node would evict its pods.
 fn working_set(meminfo: &str) -> Option<u64> {
     let total = kibibytes(meminfo, "MemTotal:")?;
-    let rest = kibibytes(meminfo, "MemFree:")? + kibibytes(meminfo, "Inactive(file):").unwrap_or(0);
+    let cache = |name| kibibytes(meminfo, name).unwrap_or(0);
+    let rest = kibibytes(meminfo, "MemFree:")? + cache("Inactive(file):") + cache("SReclaimable:");
     Some(total.saturating_sub(rest) * BYTES_PER_KIBIBYTE)
 }
 
@@ -184,6 +186,10 @@ mod tests {
     fn the_working_set_has_no_inactive_files() {
         let text = "MemTotal:  1000 kB\nMemFree:  300 kB\nInactive:  250 kB\nInactive(file):  200 kB\n";
         assert_eq!(working_set(text), Some(500 * 1_024));
+        assert_eq!(
+            working_set(&format!("{text}SReclaimable:  400 kB\n")),
+            Some(100 * 1_024)
+        );
         assert_eq!(working_set("MemTotal: 5 kB\n"), None);
     }
 
