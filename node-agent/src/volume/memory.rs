@@ -68,14 +68,18 @@ pub(super) fn make(place: &Path, size_bytes: i64) -> io::Result<()> {
     if is_made(place) {
         return Ok(());
     }
-    let options = format!("size={size_bytes},mode=0777");
-    Ok(mount(
-        Some("tmpfs"),
-        place,
-        Some("tmpfs"),
-        MsFlags::empty(),
-        Some(options.as_str()),
-    )?)
+    let with = |more: &str| {
+        let options = format!("size={size_bytes},mode=0777{more}");
+        mount(
+            Some("tmpfs"),
+            place,
+            Some("tmpfs"),
+            MsFlags::empty(),
+            Some(options.as_str()),
+        )
+    };
+    // Secrets must not reach the disk. Linux knows the option since 6.4.
+    Ok(with(",noswap").or_else(|_| with(""))?)
 }
 
 #[cfg(test)]

@@ -287,12 +287,21 @@ fn propagation(propagation: Propagation) -> cri::MountPropagation {
 }
 
 /// Settings of cgroup v2. If memory runs out, the kernel ends the whole container: one that lost a process may hang.
+/// No container swaps, as with the kubelet's `NoSwap`.
 fn unified_settings() -> BTreeMap<String, String> {
-    static VERSION: LazyLock<GroupVersion> = LazyLock::new(|| Hierarchies::of_machine().version());
-    match *VERSION {
-        GroupVersion::V1 => BTreeMap::new(),
-        GroupVersion::V2 => BTreeMap::from([("memory.oom.group".to_owned(), "1".to_owned())]),
-    }
+    static SETTINGS: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
+        let (hierarchies, mut settings) = (Hierarchies::of_machine(), BTreeMap::new());
+        if hierarchies.version() == GroupVersion::V2 {
+            settings.insert("memory.oom.group".to_owned(), "1".to_owned());
+            // The runtime fails if the kernel lacks the file. The top group never has it.
+            let mut groups = std::fs::read_dir(crate::cgroups::ROOT).into_iter().flatten().flatten();
+            if groups.any(|group| group.path().join("memory.swap.max").exists()) {
+                settings.insert("memory.swap.max".to_owned(), "0".to_owned());
+            }
+        }
+        settings
+    });
+    SETTINGS.clone()
 }
 
 pub(super) fn resources(resources: &Resources) -> cri::LinuxContainerResources {
