@@ -10,8 +10,8 @@ use tokio::process::{Child, Command};
 
 /// Directory that exists while systemd runs the machine.
 const SYSTEMD_DIRECTORY: &str = "/run/systemd/system";
-/// File with which an agent makes logind wait for pods.
-pub const LOGIND_CONFIGURATION: &str = "/etc/systemd/logind.conf.d/99-trireme.conf";
+/// File with which an agent makes logind wait for pods. The last file by name wins, and unattended-upgrades has one, too.
+pub const LOGIND_CONFIGURATION: &str = "/etc/systemd/logind.conf.d/zz-trireme.conf";
 const MANAGER: [&str; 3] = [
     "org.freedesktop.login1",
     "/org/freedesktop/login1",
