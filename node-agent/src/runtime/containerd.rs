@@ -15,6 +15,7 @@ use crate::network::pods::PluginDirectories;
 use crate::paths::{make_private_directory, replace_file};
 use crate::time::boot_id;
 use nix::sys::signal::{Signal, kill};
+use nix::sys::statfs::{OVERLAYFS_SUPER_MAGIC, statfs};
 use nix::unistd::Pid;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -114,6 +115,11 @@ pub enum ContainerdError {
     /// The agent does not run as root.
     #[error("starting containerd needs root; run the agent as root, or use the process runtime")]
     NotRoot,
+    /// The kernel refuses overlayfs as the upper layer of another one.
+    #[error(
+        "{0} is on overlayfs, where containerd cannot start containers; pass a --data-dir on another file system, such as a volume"
+    )]
+    OnOverlay(PathBuf),
     /// A file could not be written.
     #[error("cannot write {path}")]
     Write {
@@ -201,6 +207,10 @@ impl Containerd {
     pub async fn start(config: ContainerdConfig) -> Result<Self, ContainerdError> {
         if !nix::unistd::geteuid().is_root() {
             return Err(ContainerdError::NotRoot);
+        }
+        let system = config.root().ancestors().find_map(|path| statfs(path).ok());
+        if system.is_some_and(|system| system.filesystem_type() == OVERLAYFS_SUPER_MAGIC) {
+            return Err(ContainerdError::OnOverlay(config.directory));
         }
         let configuration = configuration(&config)?;
         let path = configuration_file(&config);
