@@ -1,5 +1,6 @@
 //! Asks webhooks about connections into pods, with the options that Kubernetes shows them.
 
+use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use trireme_logic::admission::Operation;
 use trireme_proto::v1::{StandardStreams, stream_target::Action};
@@ -18,6 +19,19 @@ pub(crate) async fn review_connection(
     let Some((kind, options)) = options_of(action) else {
         return Ok(());
     };
+    let reviewed = registry.review_order(permit, Operation::Connect, ("", "v1", kind), options, false);
+    reviewed.await.map(drop)
+}
+
+/// Asks whether a request for `path` may go to a pod, a service or a node. Fails like [`review_connection`].
+pub(crate) async fn review_proxy(registry: &Registry, permit: &RequestPermit, path: &str) -> Result<(), ApiError> {
+    let kind = match permit.request().kind().plural {
+        "pods" => "PodProxyOptions",
+        "services" => "ServiceProxyOptions",
+        _ => "NodeProxyOptions",
+    };
+    // The target decodes the path, so a rule must see it decoded.
+    let options = json!({"path": percent_decode_str(path).decode_utf8_lossy()});
     let reviewed = registry.review_order(permit, Operation::Connect, ("", "v1", kind), options, false);
     reviewed.await.map(drop)
 }

@@ -3,18 +3,20 @@
 use trireme_proto::v1::{ImageAction, ImageOperation, StreamRequest, StreamTarget, stream_target::Action};
 
 use crate::{
-    auth::{RequestPermit, Verb},
+    auth::{RequestPermit, Subresource, Verb},
     environment::Environment,
     nodes::{NodeAccess, NodeStream},
     status::ApiError,
 };
 
-/// Returns the verb on `nodes` that an operation needs: an import changes what the pods of the node run.
-pub(crate) fn verb_on_images(action: &ImageAction) -> Verb {
+/// Returns the permission on `nodes` that an operation needs.
+///
+/// An import changes what all pods of the node run, and an export returns images that others have pulled. In Kubernetes,
+/// `nodes/proxy` gives such power over a node. `update` does not: autoscalers and network plugins have it.
+pub(crate) fn access_to_images(action: &ImageAction) -> (Verb, Subresource) {
     match action.operation() {
-        ImageOperation::List => Verb::Get,
-        // An export returns images that the node may have pulled with the credentials of others.
-        ImageOperation::Import | ImageOperation::Remove | ImageOperation::Export => Verb::Update,
+        ImageOperation::List => (Verb::Get, Subresource::None),
+        ImageOperation::Import | ImageOperation::Remove | ImageOperation::Export => (Verb::Create, Subresource::Proxy),
     }
 }
 

@@ -4,7 +4,7 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, time::timeout};
 use tokio_rustls::client::TlsStream;
-use trireme_proto::v1::{RotateTokenKeyRequest, StreamTarget};
+use trireme_proto::v1::{ImageAction, ImageOperation, RotateTokenKeyRequest, StreamTarget};
 
 use super::{
     access::connect,
@@ -149,4 +149,61 @@ async fn a_watch_ends_with_the_key_of_its_token() {
     unbind_ann(&server).await;
     let ended = timeout(PATIENCE, watch.into_body().collect()).await;
     assert!(ended.is_ok(), "the watch goes on");
+}
+
+#[tokio::test]
+async fn images_need_the_proxy_of_a_node_and_policies_see_each_proxy() {
+    let server = cluster().await;
+    let create = async |group: &str, plural: &str, mut object: Value| {
+        object["metadata"] = json!({"name": "test"});
+        as_admin(&server, &format!("POST /apis/{group}.k8s.io/v1/{plural}"), &object).await;
+    };
+    let import = async |profile: Profile| {
+        let action = ImageAction {
+            node: "n1".to_owned(),
+            operation: ImageOperation::Import.into(),
+            ..ImageAction::default()
+        };
+        let target = StreamTarget {
+            action: Some(Action::Image(action)),
+            ..StreamTarget::default()
+        };
+        let frames = tokio_stream::once(StreamFrame {
+            frame: Some(Frame::Target(target)),
+        });
+        let (mut resources, _) = server.client(Some(&profile)).resources().await.expect("connected");
+        resources.open_stream(frames).await.expect_err("refused").to_string()
+    };
+    let rule = json!({"apiGroups": [""], "resources": ["nodes"], "verbs": ["*"]});
+    create("rbac.authorization", "clusterroles", json!({"rules": [rule]})).await;
+    let binding =
+        json!({"roleRef": {"kind": "ClusterRole", "name": "test"}, "subjects": [{"kind": "User", "name": "ann"}]});
+    create("rbac.authorization", "clusterrolebindings", binding).await;
+    let refusal = import(ann()).await;
+    assert!(refusal.contains("nodes/proxy"), "{refusal}");
+
+    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CONNECT"], "resources": ["*/proxy"]});
+    let validation = json!({"expression": "object.path != '/images'", "message": "closed path"});
+    let policy = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [validation]});
+    create(
+        "admissionregistration",
+        "validatingadmissionpolicies",
+        json!({"spec": policy}),
+    )
+    .await;
+    let binding = json!({"spec": {"policyName": "test", "validationActions": ["Deny"]}});
+    create("admissionregistration", "validatingadmissionpolicybindings", binding).await;
+    let (caller, line) = (Caller::certified(ann()), format!("GET {POD}/proxy/%69mages"));
+    let denied = async {
+        while !caller
+            .ask(&server, &line, &json!({}))
+            .await
+            .1
+            .to_string()
+            .contains("closed path")
+        {}
+    };
+    timeout(PATIENCE, denied).await.expect("the policy applies");
+    let refusal = import(Profile::admin()).await;
+    assert!(refusal.contains("closed path"), "{refusal}");
 }

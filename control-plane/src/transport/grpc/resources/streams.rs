@@ -9,7 +9,7 @@ use trireme_proto::v1::{
 
 use crate::{
     auth::{Identity, RawRequest, RequestPermit, Subresource, Verb, caller_of},
-    handlers::{PodOnNode, open_images, review_connection, verb_on_images},
+    handlers::{PodOnNode, access_to_images, open_images, review_connection, review_proxy},
     nodes::NodeAccess,
     registry::Registry,
     status::ApiError,
@@ -41,6 +41,9 @@ pub(super) async fn open(
         Action::Port(_) => Subresource::PortForward,
         Action::Image(action) => {
             let permit = permit_for_images(&identity, &action)?;
+            if permit.request().subresource() == Subresource::Proxy {
+                review_proxy(registry, &permit, "/images").await?;
+            }
             let node = open_images(nodes, registry.environment(), &permit, action).await?;
             return Ok(splice(frames, node, permit.end(registry.environment().now())));
         }
@@ -70,14 +73,16 @@ pub(super) async fn open(
 }
 
 fn permit_for_images(identity: &Identity, action: &ImageAction) -> Result<RequestPermit, ApiError> {
+    let (verb, part) = access_to_images(action);
     let node = ResourceRef {
+        subresource: part.as_str().to_owned(),
         resource: "nodes".to_owned(),
         name: action.node.clone(),
         ..ResourceRef::default()
     };
     RequestPermit::authorize(&RawRequest {
         identity,
-        verb: verb_on_images(action),
+        verb,
         resource: &node,
         field_selector: "",
     })

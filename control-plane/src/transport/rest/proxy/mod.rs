@@ -20,7 +20,7 @@ use super::{RestService, path::ProxiedPath};
 use crate::{
     aggregation::exchange,
     auth::{Identity, Peer, PermissionEnd, RawRequest, RequestPermit, Verb},
-    handlers::{ProxyTarget, unreachable},
+    handlers::{ProxyTarget, review_proxy, unreachable},
     status::ApiError,
     transport::{handover::Handover, headers::text},
 };
@@ -46,6 +46,7 @@ impl RestService {
         } else {
             RequestPermit::authorize_at(&raw, revision).await?
         };
+        review_proxy(&self.registry, &permit, path.rest).await?;
         let mut target = ProxyTarget::find(&self.registry, permit.request()).await?;
         if let ProxyTarget::Pod(pod, _) = &mut target {
             pod.count_for(identity);
