@@ -1,7 +1,10 @@
 //! Reads the earlier versions of one object. It shows nothing that a watch from an old revision does not show.
 
 use trireme_logic::object::{KindOps, ObjectKey};
-use trireme_store::kv::{Consistency, EventKind, KeyRange, KvError, RangeRequest, Revision, WatchRequest};
+use trireme_store::{
+    flow_control::ResponseReservation,
+    kv::{Consistency, EventKind, KeyRange, KvError, RangeRequest, Revision, WatchRequest},
+};
 
 use super::{Registry, Stored, latest_revision, object_range};
 use crate::{
@@ -25,6 +28,10 @@ pub(crate) struct HistoryPage {
     pub(crate) writes: Vec<ObjectWrite>,
     /// Revision at which the next page starts; 0 if the store has nothing older.
     pub(crate) next_revision: Revision,
+    /// Stored size of all versions.
+    pub(crate) bytes: usize,
+    /// Counts the versions as unread responses of the caller.
+    room: Vec<ResponseReservation>,
 }
 
 impl Registry {
@@ -50,9 +57,9 @@ impl Registry {
         }
         let mut revision = if start == 0 { latest } else { start };
         let mut deletions: Option<Vec<Revision>> = None;
-        let (mut page, mut bytes) = (HistoryPage::default(), 0);
+        let mut page = HistoryPage::default();
         while revision > 0 {
-            if page.writes.len() >= HISTORY_PAGE_VERSIONS || bytes >= HISTORY_PAGE_BYTES {
+            if page.writes.len() >= HISTORY_PAGE_VERSIONS || page.bytes >= HISTORY_PAGE_BYTES {
                 page.next_revision = revision;
                 break;
             }
@@ -68,6 +75,7 @@ impl Registry {
             // Neither a conversion webhook nor the search for deletions may hold a seat.
             drop(seat);
             if let Some(found) = response.kvs.first() {
+                page.room.extend(self.room_for(permit.requester(0), found.value.len())?);
                 let stored = Stored::new(ops, key.clone(), found.value.clone(), found.mod_revision);
                 self.convert(ops, &[&stored]).await?;
                 page.writes.push(if found.version == 1 {
@@ -75,7 +83,7 @@ impl Registry {
                 } else {
                     ObjectWrite::Changed(stored)
                 });
-                bytes += found.value.len();
+                page.bytes += found.value.len();
                 revision = found.mod_revision - 1;
                 continue;
             }

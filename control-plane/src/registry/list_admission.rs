@@ -100,7 +100,7 @@ impl Registry {
         self.room_for(permit.requester(0), object_bytes)
     }
 
-    fn room_for(
+    pub(super) fn room_for(
         &self,
         Requester { level, flow }: Requester,
         bytes: usize,

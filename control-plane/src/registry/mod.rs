@@ -83,7 +83,7 @@ pub(crate) use event::new_event;
 pub use evict::Eviction;
 pub use find::{Finder, Found};
 pub(crate) use footprint::footprint;
-pub(crate) use history::ObjectWrite;
+pub(crate) use history::{HistoryPage, ObjectWrite};
 pub use list::{ListEnd, ObjectList};
 pub use node::ReportOutcome;
 pub(crate) use node::name_taken;

@@ -1,13 +1,17 @@
 //! Serves the history of an object.
 
 use bytes::Bytes;
+use prost::Message;
 use tonic::Response;
 use trireme_proto::v1::{HistoryRequest, HistoryResponse, ObjectVersion, View, watch_event::Type};
 
 use super::{item::ItemFormat, with_room};
 use crate::{
     auth::RequestPermit,
-    registry::{ObjectWrite, Registry},
+    registry::{
+        HistoryPage, ObjectWrite, Registry,
+        large_objects::{self, Effort},
+    },
     status::ApiError,
 };
 
@@ -21,6 +25,12 @@ pub(super) async fn read(
     let page = registry
         .history(permit, info.ops(), info.key(), request.revision)
         .await?;
+    let response = large_objects::encode(Effort::of(permit), page.bytes, move || encode(&page, &format)).await?;
+    let room = registry.room(permit, response.encoded_len())?;
+    Ok(with_room(response, room))
+}
+
+fn encode(page: &HistoryPage, format: &ItemFormat) -> Result<HistoryResponse, ApiError> {
     let mut versions = Vec::with_capacity(page.writes.len());
     for write in &page.writes {
         let (kind, revision, object) = match write {
@@ -34,10 +44,8 @@ pub(super) async fn read(
             object,
         });
     }
-    let room = registry.room(permit, versions.iter().map(|version| version.object.len()).sum())?;
-    let response = HistoryResponse {
+    Ok(HistoryResponse {
         versions,
         next_revision: page.next_revision,
-    };
-    Ok(with_room(response, room))
+    })
 }
