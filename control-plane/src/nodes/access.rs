@@ -6,6 +6,7 @@
 use std::sync::{Arc, Weak};
 
 use trireme_logic::{
+    facts::{configuration::ConfigurationKind, device_claims, pods, storage},
     kind::metadata_of,
     node_registration::{belongs_to, is_registered_by},
     object::ObjectKey,
@@ -13,11 +14,14 @@ use trireme_logic::{
     world::World,
 };
 use trireme_proto::{
-    api::core::v1::{Node, Pod},
-    v1::AssignedKind,
+    api::{
+        certificates::v1beta1::ClusterTrustBundle,
+        core::v1::{Node, PersistentVolume, Pod},
+    },
+    trust_bundles::selects,
 };
 
-use super::assignments::AssignmentSet;
+use super::assignments::trust_sources;
 use crate::{
     auth::{NodeName, NodeObjects},
     registry::world_cache::WorldCache,
@@ -69,16 +73,43 @@ fn may(world: &World, node: &str, access: Access<'_>) -> bool {
     if !matches!(access.verb, "get" | "list" | "watch") {
         return false;
     }
-    let is_assigned = |kind| AssignmentSet::of(world, node).contains(kind, &key);
+    // Tenants can ask this in access reviews, so no answer may need the node's whole set of assignments.
+    let uses = |kind| world.nodes_using(kind, key.clone()).any(|user| user == node);
+    let mounts = |volume: &PersistentVolume| {
+        let has_it = |pod: &Pod| {
+            is_on_node(pod)
+                && world
+                    .volumes_of_pod(pod)
+                    .any(|used| metadata_of(used).name == metadata_of(volume).name)
+        };
+        storage::claim_key_of(volume).is_some_and(|claim| world.pods_using_claim(&claim).any(has_it))
+    };
+    let mut on_node = world.pods_on_node(node);
     match what {
         ("", "pods", "") => world.get::<Pod>(&key).is_some_and(is_on_node),
-        ("", "secrets", "") => is_assigned(AssignedKind::Secret),
-        ("", "configmaps", "") => is_assigned(AssignedKind::ConfigMap),
-        ("", "persistentvolumes", "") => is_assigned(AssignedKind::PersistentVolume),
+        ("", "secrets", "") => {
+            let needs_it = |volume: &&PersistentVolume| {
+                storage::csi_source(volume)
+                    .is_some_and(|source| storage::secrets_on_node(source).any(|secret| secret == key))
+            };
+            uses(ConfigurationKind::Secret) || world.list::<PersistentVolume>("").filter(needs_it).any(mounts)
+        }
+        ("", "configmaps", "") => uses(ConfigurationKind::ConfigMap),
+        ("", "persistentvolumes", "") => world.get::<PersistentVolume>(&key).is_some_and(mounts),
         ("", "persistentvolumeclaims", "") => world.pods_using_claim(&key).any(is_on_node),
-        ("certificates.k8s.io", "clustertrustbundles", "") => is_assigned(AssignedKind::ClusterTrustBundle),
-        ("node.k8s.io", "runtimeclasses", "") => is_assigned(AssignedKind::RuntimeClass),
-        ("resource.k8s.io", "resourceclaims", "") => is_assigned(AssignedKind::ResourceClaim),
+        ("certificates.k8s.io", "clustertrustbundles", "") => {
+            let bundle = world.get::<ClusterTrustBundle>(&key);
+            bundle.is_some_and(|bundle| on_node.flat_map(trust_sources).any(|source| selects(source, bundle)))
+        }
+        ("node.k8s.io", "runtimeclasses", "") => {
+            on_node.any(|pod| pods::spec(pod).runtime_class_name.as_ref() == Some(&key.name))
+        }
+        ("resource.k8s.io", "resourceclaims", "") => {
+            let in_namespace = on_node.filter(|pod| metadata_of(*pod).namespace == key.namespace);
+            in_namespace
+                .flat_map(device_claims::claims_of)
+                .any(|used| used.claim == Some(key.name.as_str()))
+        }
         ("storage.k8s.io", "volumeattachments", "") => {
             let mut attachments = world.attachments_on_node(node);
             attachments.any(|attachment| metadata_of(attachment).name == key.name)
@@ -110,14 +141,23 @@ mod tests {
             let meta = json!({"metadata": {"name": name, "namespace": "shop", "uid": name}});
             objects.push(object::<Secret>(&meta));
             objects.push(object::<ConfigMap>(&meta));
-            objects.push(object::<PersistentVolumeClaim>(&meta));
+            let claim =
+                json!({"metadata": meta["metadata"], "spec": {"volumeName": name}, "status": {"phase": "Bound"}});
+            objects.push(object::<PersistentVolumeClaim>(&claim));
+            let csi = json!({"driver": "disk", "nodePublishSecretRef": {"namespace": "driver", "name": name}});
+            let spec = json!({"claimRef": meta["metadata"], "csi": csi});
+            objects.push(object::<PersistentVolume>(
+                &json!({"metadata": {"name": name}, "spec": spec}),
+            ));
+            objects.push(object::<ClusterTrustBundle>(&json!({"metadata": {"name": name}})));
             objects.push(object::<Pod>(&json!({
                 "metadata": {"name": name, "namespace": "shop", "uid": name},
                 "spec": {"nodeName": node, "serviceAccountName": name, "containers": [], "volumes": [
                     {"name": "a", "secret": {"secretName": name}},
                     {"name": "b", "configMap": {"name": name}},
                     {"name": "c", "persistentVolumeClaim": {"claimName": name}},
-                ]},
+                    {"name": "d", "projected": {"sources": [{"clusterTrustBundle": {"name": name}}]}},
+                ], "runtimeClassName": name, "resourceClaims": [{"name": "gpu", "resourceClaimName": name}]},
             })));
         }
         for (revision, object) in (1..).zip(objects) {
@@ -156,6 +196,32 @@ mod tests {
             for other in ["api", "missing", ""] {
                 assert!(!may(&world, "n1", access(other)), "{verb} {resource} {other:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_node_reads_the_volumes_classes_and_devices_of_its_own_pods() {
+        let world = world();
+        for (group, resource, namespace) in [
+            ("", "persistentvolumes", ""),
+            ("", "secrets", "driver"),
+            ("certificates.k8s.io", "clustertrustbundles", ""),
+            ("node.k8s.io", "runtimeclasses", ""),
+            ("resource.k8s.io", "resourceclaims", "shop"),
+        ] {
+            let access = |name| Access {
+                verb: "get",
+                group,
+                resource,
+                namespace,
+                name,
+                subresource: "",
+            };
+            assert_eq!(
+                ["web", "api"].map(|name| may(&world, "n1", access(name))),
+                [true, false],
+                "{resource}"
+            );
         }
     }
 }

@@ -152,7 +152,8 @@ impl AssignmentSet {
     }
 
     /// Returns the set for `node`.
-    pub(crate) fn of(world: &World, node: &str) -> Self {
+    #[cfg(test)]
+    fn of(world: &World, node: &str) -> Self {
         Self::of_pods(world, node, world.pods_on_node(node))
     }
 
@@ -243,8 +244,8 @@ impl AssignmentSet {
     }
 
     /// Returns true if an object is in the set.
-    #[must_use]
-    pub(crate) fn contains(&self, kind: AssignedKind, key: &ObjectKey) -> bool {
+    #[cfg(test)]
+    fn contains(&self, kind: AssignedKind, key: &ObjectKey) -> bool {
         self.objects.contains_key(&(kind, key.clone()))
     }
 
@@ -419,7 +420,7 @@ fn withheld(kind: AssignedKind, key: &ObjectKey, bytes_max: usize) -> Arc<dyn Ob
 }
 
 /// Returns what the pod's volumes select of trust bundles.
-fn trust_sources(pod: &Pod) -> impl Iterator<Item = &ClusterTrustBundleProjection> {
+pub(super) fn trust_sources(pod: &Pod) -> impl Iterator<Item = &ClusterTrustBundleProjection> {
     let volumes = pod.spec.iter().flat_map(|spec| &spec.volumes);
     let projected = volumes.filter_map(|volume| volume.volume_source.as_ref()?.projected.as_ref());
     projected
