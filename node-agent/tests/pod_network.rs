@@ -53,6 +53,23 @@ fn pods_of_one_node_reach_each_other() {
 }
 
 #[test]
+fn a_pod_cannot_fill_the_table_of_neighbours() {
+    if !is_root() {
+        return;
+    }
+    let (host, pod) = (Host::new(&["10.1.2.0/24"]), Pod::new("one"));
+    let own = host.add(&pod)[0];
+    pod.namespace.command("ip address add 10.1.3.9 dev eth0");
+    pod.namespace.run(|| {
+        let forged = std::net::UdpSocket::bind("10.1.3.9:0").unwrap();
+        forged.send_to(b"", "10.1.2.1:9").unwrap();
+    });
+    transfer(&host.namespace, &pod.namespace, own);
+    let neighbours = host.namespace.command("ip -4 neighbour");
+    assert_eq!(neighbours.lines().count(), 1, "{neighbours}");
+}
+
+#[test]
 fn verbs_follow_the_specification() {
     if !is_root() {
         return;

@@ -187,6 +187,7 @@ fn configure(
 ) -> Result<Attached, AttachError> {
     let has_ipv6 = node.ranges.iter().any(|range| range.first().is_ipv6());
     permit_loopback(&host.name).map_err(doing("opening loopback addresses to services"))?;
+    filter_arp(&host.name).map_err(doing("filtering the pod's ARP requests"))?;
     if has_ipv6 {
         prepare_ipv6(&host.name).map_err(doing("preparing IPv6 on the host"))?;
     } else {
@@ -488,6 +489,13 @@ fn keep_router_advertisements() -> io::Result<()> {
 fn permit_loopback(interface: &str) -> io::Result<()> {
     let directory = Path::new("/proc/sys/net/ipv4/conf").join(interface);
     std::fs::write(directory.join("route_localnet"), "1")
+}
+
+/// Ignores ARP requests from other addresses than the pod's. Each would take an entry of the table of neighbours, which the host and
+/// all pods share, and which has 1,024 by default.
+fn filter_arp(interface: &str) -> io::Result<()> {
+    let directory = Path::new("/proc/sys/net/ipv4/conf").join(interface);
+    std::fs::write(directory.join("arp_filter"), "1")
 }
 
 /// Keeps a pod from posing as the host's router (CVE-2020-10749), and from reaching the host at a link-local address.
