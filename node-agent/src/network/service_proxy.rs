@@ -79,7 +79,7 @@ async fn serve(
 ) -> Result<Infallible, KernelError> {
     let mut kernel = Kernel::open()?;
     let mut monitor = Monitor::open([kernel.port()], [table.to_owned()])?;
-    let mut plan = ServicePlan::new(node, table);
+    let mut plan = ServicePlan::new(node, table).move_dns(*super::dns::IS_MOVED);
     if let Some(port) = tunnel_port {
         let finds_listeners = kernel.takes(&listener_probe());
         if !finds_listeners {

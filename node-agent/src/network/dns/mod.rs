@@ -11,6 +11,7 @@ pub(super) mod zone;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use domain::base::iana::{Rcode, Rtype};
 use rand::seq::SliceRandom as _;
@@ -18,9 +19,15 @@ use tokio::task::JoinSet;
 
 use self::message::{Content, Malformed, Query, has_type};
 use self::zone::{Found, Selection, Wanted};
+use super::kernel::Kernel;
+use super::plan::service_table::port_probe;
 use super::pods::{add_local_address, remove_local_address};
 use super::state::SharedNetwork;
 use crate::limits;
+
+/// True if the agent leaves port 53 to other programs. The table of services then brings the queries to its sockets.
+pub(super) static IS_MOVED: LazyLock<bool> =
+    LazyLock::new(|| Kernel::open().is_ok_and(|mut kernel| kernel.takes(&port_probe())));
 
 /// Answers queries at the cluster's DNS addresses for as long as the agent runs. The addresses become the machine's own.
 /// They are noted in `file`, so that [`remove`] finds them.

@@ -18,14 +18,12 @@ use super::permits::{Permit, Permits};
 use super::respond;
 use super::upstream::Upstream;
 use crate::limits;
+use crate::network::plan::services::{DNS_PORT, DNS_SOCKET_PORT};
 use crate::network::state::SharedNetwork;
-
-/// Port of DNS servers.
-const PORT: u16 = 53;
 
 /// Answers queries at the cluster's DNS address for as long as the agent runs. The address must be one of the machine's.
 pub(crate) async fn run(network: SharedNetwork, upstream: Upstream, address: IpAddr) {
-    let at = SocketAddr::new(address, PORT);
+    let at = SocketAddr::new(address, if *super::IS_MOVED { DNS_SOCKET_PORT } else { DNS_PORT });
     let mut was_told = false;
     loop {
         let (udp, tcp) = match (bind_udp(at), bind_tcp(at)) {

@@ -272,6 +272,7 @@ fn write_base(message: &mut Attributes<'_>, base: Base) {
     const ACCEPT: u32 = 1;
     let hook = match base.hook {
         Hook::Prerouting => 0,
+        Hook::Input => 1,
         Hook::Forward => 2,
         Hook::Output => 3,
         Hook::Postrouting => 4,
@@ -326,6 +327,8 @@ struct Expressions<'a, 'b> {
 // Bases of `payload` expressions (`enum nft_payload_bases`).
 const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
+const SOURCE_PORT_OFFSET: u32 = 0;
+const DESTINATION_PORT_OFFSET: u32 = 2;
 // Keys of `meta` expressions (`enum nft_meta_keys`).
 const META_MARK: u32 = 3;
 const META_INTERFACE: u32 = 4;
@@ -398,6 +401,10 @@ impl Expressions<'_, '_> {
                     self.compare(AT_LEAST, &first.to_be_bytes());
                     self.compare(AT_MOST, &last.to_be_bytes());
                 }
+            }
+            Match::SourcePort(port) => {
+                self.payload_at(TRANSPORT_HEADER, SOURCE_PORT_OFFSET, 2, REGISTER);
+                self.compare(EQUAL, &port.to_be_bytes());
             }
             Match::KnownConnection => self.connection(CONNECTION_STATE, STATE_ESTABLISHED | STATE_RELATED),
             Match::MidStream => {
@@ -543,11 +550,28 @@ impl Expressions<'_, '_> {
             Action::Redirect { key, map } => self.redirect(key, map),
             // The kernel expects no data.
             Action::Untrack => self.list.nest(1, |expression| expression.text(1, "notrack")),
+            Action::SetPort(port) => self.set_port(DESTINATION_PORT_OFFSET, *port),
+            Action::SetSourcePort(port) => self.set_port(SOURCE_PORT_OFFSET, *port),
             Action::Masquerade => {
                 const RANDOM_PORT: u32 = 1 << 4;
                 self.add("masq", |masquerade| masquerade.number(1, RANDOM_PORT));
             }
         }
+    }
+
+    fn set_port(&mut self, offset: u32, port: u16) {
+        const UPDATES_CHECKSUM: u32 = 1;
+        self.add("immediate", |immediate| {
+            immediate.number(1, REGISTER);
+            immediate.nest(2, |data| data.bytes(1, &port.to_be_bytes()));
+        });
+        self.add("payload", |payload| {
+            payload.number(5, REGISTER);
+            payload.number(2, TRANSPORT_HEADER);
+            payload.number(3, offset);
+            payload.number(4, 2);
+            payload.number(8, UPDATES_CHECKSUM);
+        });
     }
 
     fn verdict(&mut self, code: i32, chain: Option<&str>) {
@@ -646,7 +670,7 @@ impl Expressions<'_, '_> {
             (Field::Source, Family::V6) => (NETWORK_HEADER, 8),
             (Field::Destination, Family::V4) => (NETWORK_HEADER, 16),
             (Field::Destination, Family::V6) => (NETWORK_HEADER, 24),
-            _ => (TRANSPORT_HEADER, 2),
+            _ => (TRANSPORT_HEADER, DESTINATION_PORT_OFFSET),
         };
         self.payload_at(header, offset, length, register);
     }

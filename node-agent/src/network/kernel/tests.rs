@@ -207,6 +207,15 @@ fn a_service_has_addresses_of_both_families() {
 /// answer.
 #[test]
 fn dns_queries_find_a_server() {
+    dns_queries_reach(53);
+}
+
+#[test]
+fn dns_queries_find_a_server_that_leaves_port_53_to_others() {
+    dns_queries_reach(crate::network::plan::services::DNS_SOCKET_PORT);
+}
+
+fn dns_queries_reach(socket_port: u16) {
     const DNS: &str = "10.96.0.10";
     const GATEWAY: &str = "10.200.1.1";
     const OTHER_GATEWAY: &str = "10.200.2.1";
@@ -214,7 +223,10 @@ fn dns_queries_find_a_server() {
     let Some(lab) = Lab::new() else { return };
     let is_known = lab.node.run(|| Kernel::open().unwrap().takes(&listener_probe()));
     assert!(is_known && lab.node.command("nft list tables").is_empty());
-    let mut plan = ServicePlan::new("here", TABLE_NAME).relay_dns(true).guard_tunnel(8472);
+    let mut plan = ServicePlan::new("here", TABLE_NAME)
+        .relay_dns(true)
+        .move_dns(socket_port != 53)
+        .guard_tunnel(8472);
     plan.update(&cases::state([]), &all_changes(), &BTreeSet::from([address(NODE)]));
     write_plan(&lab, plan.tables_mut());
     lab.node.command(&format!("ip address add {DNS}/32 dev lo"));
@@ -237,8 +249,11 @@ fn dns_queries_find_a_server() {
     assert_eq!(lab.call(&over_udp), [relayed.clone(), Reply::Silence, Reply::Silence]);
     assert_eq!(lab.call(&[over_tcp]), [relayed]);
 
-    lab.node.run(|| serve(SocketAddr::new(address(DNS), 53)));
+    lab.node.run(|| serve(SocketAddr::new(address(DNS), socket_port)));
     assert_eq!(lab.call(&over_udp), [answer(DNS, A), answer(DNS, DNS), answer(DNS, C)]);
+    let others =
+        [(NODE, DNS, 53), (C, GATEWAY, RELAY_PORT)].map(|(from, to, port)| query(from, to, port, Protocol::Tcp));
+    assert_eq!(lab.call(&others), [answer(DNS, DNS), answer(DNS, C)]);
     assert_eq!(lab.call(&[over_tcp]), [answer(DNS, A)]);
     let listing = lab.node.command("nft list ruleset");
     assert!(listing.contains("socket wildcard 0"), "{listing}");

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use trireme_proto::v1::NetworkSettings;
 
 use super::Protocol;
-use super::services::{Front, LocalNodes, Target, dns_fronts, fronts};
+use super::services::{DNS_PORT, DNS_SOCKET_PORT, Front, LocalNodes, Target, dns_fronts, fronts};
 use super::table::{
     Action, Base, BaseKind, Bytes, BytesBuilder, FRONT, Family, Field, Hook, Match, Rule, SetKind, Table,
     endpoint_bytes,
@@ -35,6 +35,9 @@ const CLIENTS_MAX: u32 = 1 << 18;
 const ENDPOINT_MARK_SHIFT: u32 = 16;
 const ENDPOINT_MARK_COUNT: u32 = (1 << 14) - 1;
 
+/// Before and after the usual chains, so that firewalls and the tracking of connections see port 53.
+const PRIORITY_FROM_DNS_SOCKET: i32 = -350;
+const PRIORITY_TO_DNS_SOCKET: i32 = 350;
 const PRIORITY_GUARD: i32 = -300;
 const PRIORITY_CLIENTS: i32 = -110;
 const PRIORITY_REDIRECT: i32 = -100;
@@ -47,8 +50,17 @@ type Owner = Arc<(String, String)>;
 
 /// A table that only those kernels take which can tell whether a program listens.
 pub(crate) fn listener_probe() -> Table {
+    probe(Rule::new([Match::Answered], Action::Return))
+}
+
+/// A table that only those kernels take which let this process change ports.
+pub(crate) fn port_probe() -> Table {
+    probe(Rule::new([], Action::SetPort(DNS_SOCKET_PORT)))
+}
+
+fn probe(rule: Rule) -> Table {
     let mut table = Table::new(Family::V4, "trireme-probe", "Trireme tries what the kernel knows");
-    table.set_chain("probe", None, vec![Rule::new([Match::Answered], Action::Return)]);
+    table.set_chain("probe", None, vec![rule]);
     table
 }
 
@@ -58,6 +70,7 @@ pub(crate) struct ServicePlan {
     node: String,
     answers_others: bool,
     finds_listeners: bool,
+    moves_dns: bool,
     tunnel_port: Option<u16>,
     settings: NetworkSettings,
     local: LocalNodes,
@@ -89,6 +102,8 @@ struct Shape {
     dns_addresses: Vec<IpAddr>,
     /// Other nodes answer DNS queries while no agent does so here.
     relays_dns: bool,
+    /// The agent listens at [`DNS_SOCKET_PORT`].
+    moves_dns: bool,
     /// UDP port of the tunnel between nodes; `None` if the cluster has no other machine.
     tunnel_port: Option<u16>,
     /// For callers inside the cluster, then for those outside: numbers of endpoints, and the same with session affinity.
@@ -129,6 +144,7 @@ impl ServicePlan {
             node: node.to_owned(),
             answers_others: false,
             finds_listeners: false,
+            moves_dns: false,
             tunnel_port: None,
             settings: NetworkSettings::default(),
             local: LocalNodes::default(),
@@ -144,6 +160,11 @@ impl ServicePlan {
     pub(crate) fn relay_dns(mut self, finds_listeners: bool) -> Self {
         (self.answers_others, self.finds_listeners) = (true, finds_listeners);
         self
+    }
+
+    /// Sets if DNS queries go to [`DNS_SOCKET_PORT`]. That needs a kernel that takes [`port_probe`].
+    pub(crate) fn move_dns(self, moves_dns: bool) -> Self {
+        Self { moves_dns, ..self }
     }
 
     /// Keeps everything but nodes away from the tunnel at this UDP port.
@@ -259,6 +280,7 @@ impl ServicePlan {
             }
             let addresses = dns_addresses.iter().filter(|address| Family::of(**address) == family);
             shape.dns_addresses = addresses.copied().collect();
+            shape.moves_dns = self.moves_dns && !shape.dns_addresses.is_empty();
             shape.relays_dns = self.finds_listeners && !shape.dns_addresses.is_empty();
         }
     }
@@ -592,17 +614,7 @@ impl FamilyTable {
             .collect();
         mark_rules.push(Rule::new([], mark_masquerade()));
         table.set_chain("mark-unless-pod", None, mark_rules);
-        let untracked = [("queries", Hook::Prerouting), ("answers", Hook::Output)];
-        for (name, hook) in untracked.into_iter().filter(|_| shape.relays_dns) {
-            table.set_chain(name, base(filter, hook, PRIORITY_GUARD), untracked_rules(&shape, hook));
-        }
-        let queries = shape.dns_addresses.iter().filter(|_| shape.relays_dns);
-        let mut arriving: Vec<Rule> = queries
-            .map(|address| {
-                let matches = [to(AddressRange::single(*address), false), Match::Answered];
-                Rule::new(matches, Action::Return).comment("the agent answers DNS queries; else other nodes do")
-            })
-            .collect();
+        let mut arriving = write_dns_chains(table, &shape);
         arriving.extend(
             is_local.map(|condition| {
                 Rule::new([condition], Action::Goto("services".into())).comment("pods of this machine")
@@ -718,6 +730,62 @@ fn client_rules() -> Vec<Rule> {
         is_negated: true,
     };
     vec![Rule::new([front_in("restricted"), is_stranger], Action::Drop).comment("not in loadBalancerSourceRanges")]
+}
+
+/// Writes the chains that bring DNS queries to the agent. Returns the rules that keep answered queries from other nodes.
+fn write_dns_chains(table: &mut Table, shape: &Shape) -> Vec<Rule> {
+    let base = |hook, priority| {
+        Some(Base {
+            kind: BaseKind::Filter,
+            hook,
+            priority,
+        })
+    };
+    let servers = || shape.dns_addresses.iter().copied().map(AddressRange::single);
+    let (mut to_socket, mut back, mut from_socket) = (Vec::new(), Vec::new(), Vec::new());
+    for server in servers().filter(|_| shape.moves_dns) {
+        for protocol in [Protocol::Udp, Protocol::Tcp] {
+            let query = |port| [to(server, false), Match::Protocol(protocol), Match::Ports(port, port)];
+            to_socket.push(Rule::new(query(DNS_PORT), Action::SetPort(DNS_SOCKET_PORT)));
+            back.push(Rule::new(query(DNS_SOCKET_PORT), Action::SetPort(DNS_PORT)));
+            let answer = [
+                from(server),
+                Match::Protocol(protocol),
+                Match::SourcePort(DNS_SOCKET_PORT),
+            ];
+            from_socket.push(Rule::new(answer, Action::SetSourcePort(DNS_PORT)));
+        }
+    }
+    if shape.moves_dns {
+        table.set_chain(
+            "to-dns-socket",
+            base(Hook::Input, PRIORITY_TO_DNS_SOCKET),
+            to_socket.clone(),
+        );
+        table.set_chain(
+            "from-dns-socket",
+            base(Hook::Output, PRIORITY_FROM_DNS_SOCKET),
+            from_socket,
+        );
+    }
+    if !shape.relays_dns {
+        return Vec::new();
+    }
+    // The kernel finds a listener by the packet's present port.
+    let at_socket = |rules| [to_socket.clone(), rules, back.clone()].concat();
+    let queries = at_socket(untracked_rules(shape, Hook::Prerouting));
+    table.set_chain("queries", base(Hook::Prerouting, PRIORITY_GUARD), queries);
+    table.set_chain(
+        "answers",
+        base(Hook::Output, PRIORITY_GUARD),
+        untracked_rules(shape, Hook::Output),
+    );
+    table.set_chain("answered", None, back.clone());
+    let answered = servers().map(|server| {
+        let rule = Rule::new([to(server, false), Match::Answered], Action::Goto("answered".into()));
+        rule.comment("the agent answers DNS queries; else other nodes do")
+    });
+    at_socket(answered.collect())
 }
 
 /// Leaves DNS queries alone.

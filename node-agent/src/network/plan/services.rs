@@ -11,8 +11,11 @@ use super::table::{Bytes, BytesBuilder};
 use crate::network::range::{self, AddressRange};
 
 /// Port of DNS servers.
-const DNS_PORT: u16 = 53;
-/// Port at which a node gets DNS queries of others. No program listens there: the kernel changes it to the one above.
+pub(crate) const DNS_PORT: u16 = 53;
+/// Port of the agent's own DNS sockets. At 53, they would exclude a name server that listens on all addresses of the machine. Only
+/// root can open this port, and clients of NFS and RPC use none below 512.
+pub(crate) const DNS_SOCKET_PORT: u16 = 253;
+/// Port at which a node gets DNS queries of others. No program listens there: the kernel changes it to 53.
 const DNS_RELAY_PORT: u16 = 10_053;
 /// Number of nodes that share the DNS queries of one whose agent does not run.
 const DNS_RELAYS_MAX: usize = 3;

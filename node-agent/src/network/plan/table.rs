@@ -203,6 +203,8 @@ impl Set {
 pub(crate) enum Hook {
     /// Packets that arrive, before the kernel decides where they go.
     Prerouting,
+    /// Packets for programs of this machine.
+    Input,
     /// Packets that this machine passes on.
     Forward,
     /// Packets that this machine sends.
@@ -255,6 +257,8 @@ pub(crate) enum Match {
     Protocol(Protocol),
     /// The destination port is from the first to the second.
     Ports(u16, u16),
+    /// The source port is this one.
+    SourcePort(u16),
     /// The packet belongs to, or is about, a connection that has seen a reply.
     KnownConnection,
     /// The packet is of TCP and does not open a connection.
@@ -339,6 +343,10 @@ pub(crate) enum Action {
     },
     /// Forgets that the packet belongs to a connection. No chain changes its addresses.
     Untrack,
+    /// Changes the destination port of this packet alone. The tracked connection keeps its port.
+    SetPort(u16),
+    /// Does the same with the source port.
+    SetSourcePort(u16),
     /// Replaces the connection's source by this machine's address and a random port, and ends the base chain.
     Masquerade,
 }

@@ -82,7 +82,7 @@ impl Machine {
         let mut outcome = flow.run_hook(&tables, first);
         if outcome.is_none() && !packet.is_from_host {
             let destination = flow.packet.destination.ip();
-            // No table has rules for packets that have arrived.
+            // No rule stops a packet that has arrived.
             if flow.machine.addresses.contains(&destination) {
                 return flow.passed();
             }
@@ -224,6 +224,11 @@ impl Flow<'_> {
                 self.is_untracked = true;
                 None
             }
+            Action::SetPort(port) => {
+                self.packet.destination.set_port(*port);
+                None
+            }
+            Action::SetSourcePort(_) => None,
             Action::Masquerade => {
                 self.is_masqueraded = true;
                 Some(End::Accepted)
@@ -248,6 +253,7 @@ impl Flow<'_> {
             Match::Protocol(protocol) => self.packet.protocol == *protocol,
             Match::Ports(first, last) => (*first..=*last).contains(&self.packet.destination.port()),
             Match::KnownConnection
+            | Match::SourcePort(_)
             | Match::MidStream
             | Match::Undelivered(_)
             | Match::FromPod
