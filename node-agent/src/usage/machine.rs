@@ -66,13 +66,16 @@ fn sum_of(stat: &str, indexes: &[usize]) -> Option<u64> {
 
 /// Returns how much memory is left, counted as in Kubernetes: inactive file caches are free.
 pub(crate) fn memory() -> Option<Supply> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let capacity = i64::try_from(kibibytes(&text, "MemTotal:")? * BYTES_PER_KIBIBYTE).ok()?;
-    let used = i64::try_from(working_set(&text)?).ok()?;
-    Some(Supply {
-        available: capacity - used,
-        capacity,
-    })
+    memory_left(&std::fs::read_to_string("/proc/meminfo").ok()?)
+}
+
+fn memory_left(meminfo: &str) -> Option<Supply> {
+    let bytes = |name| i64::try_from(kibibytes(meminfo, name)? * BYTES_PER_KIBIBYTE).ok();
+    let capacity = bytes("MemTotal:")?;
+    let unused = capacity - i64::try_from(working_set(meminfo)?).ok()?;
+    // The kernel's own reserve counts as free, and can alone exceed the threshold.
+    let available = unused.min(bytes("MemAvailable:").unwrap_or(unused));
+    Some(Supply { available, capacity })
 }
 
 /// Returns how many process ids are left. Threads count too.
@@ -218,5 +221,11 @@ mod tests {
         if session != own {
             assert!(Sessions::read().counters(session).unwrap().memory_bytes > 0);
         }
+    }
+
+    #[test]
+    fn the_reserve_of_the_kernel_is_not_available() {
+        let text = "MemTotal: 1000 kB\nMemFree: 120 kB\nMemAvailable: 30 kB\n";
+        assert_eq!(memory_left(text).unwrap().available, 30 * 1_024);
     }
 }
