@@ -50,10 +50,13 @@ struct DockerConfig {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Entry {
-    username: String,
-    password: String,
+    #[serde(alias = "Username")]
+    username: Option<String>,
+    #[serde(alias = "Password")]
+    password: Option<String>,
     /// `username:password` in base64.
-    auth: String,
+    #[serde(alias = "Auth")]
+    auth: Option<String>,
 }
 
 impl Keyring {
@@ -92,15 +95,17 @@ impl Keyring {
 
 impl Entry {
     fn credentials(self) -> Option<RegistryCredentials> {
-        if self.auth.is_empty() {
+        // The program `base64` breaks long lines.
+        let auth: String = self.auth.unwrap_or_default().split_whitespace().collect();
+        if auth.is_empty() {
             return Some(RegistryCredentials {
-                username: self.username,
-                password: self.password,
+                username: self.username.unwrap_or_default(),
+                password: self.password.unwrap_or_default(),
             });
         }
         let config = GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
         let engine = GeneralPurpose::new(&base64::alphabet::STANDARD, config);
-        let text = String::from_utf8(engine.decode(self.auth.trim()).ok()?).ok()?;
+        let text = String::from_utf8(engine.decode(auth).ok()?).ok()?;
         let (username, password) = text.split_once(':')?;
         Some(RegistryCredentials {
             username: username.to_owned(),
@@ -246,5 +251,16 @@ mod tests {
         }
         assert!(!matches_part(&format!("{}b*", "*a".repeat(30)), &"a".repeat(60)));
         assert!(matches_part(&"*".repeat(100_000), "a"));
+    }
+
+    #[test]
+    fn entries_are_read_as_leniently_as_in_go() {
+        for text in [
+            r#"{"auth": "YW5u\r\nOnB3", "username": null}"#,
+            r#"{"Username": "ann", "Password": "pw", "auth": null}"#,
+        ] {
+            let found = serde_json::from_str::<Entry>(text).unwrap().credentials().unwrap();
+            assert_eq!([found.username, found.password], ["ann", "pw"]);
+        }
     }
 }
