@@ -111,6 +111,8 @@ pub(crate) const PULL_PROGRESS_DELAY: Duration = Duration::from_secs(10);
 pub(crate) const IMAGE_PULL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout of a credential provider, as in Kubernetes.
 pub(crate) const CREDENTIAL_PROVIDER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of one attempt to mount an NFS export.
+pub(crate) const NFS_MOUNT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Default maximum number of processes of one pod, in percent of the machine's.
 pub(crate) const POD_PROCESSES_DEFAULT_PERCENT: i64 = 50;
 /// Maximum number of processes of all pods together, in percent of the machine's. The agent and the runtime need the rest to

@@ -28,6 +28,7 @@ use crate::runtime::{PodIdentity, Runtime, RuntimeError, SandboxConfig};
 use crate::session::event_recorder::EventRecorder;
 use crate::usage::operations::OperationCounts;
 use crate::volume;
+use crate::volume::nfs::NfsMount;
 use crate::volume::sub_path::SubPathWatch;
 use crate::volume::tokens::{PodTokens, Tokens};
 use permits::Permit;
@@ -402,10 +403,16 @@ impl OperationContext {
         self.node.runtime_name != "process"
     }
 
-    /// Has the pod's volumes mounted by their storage drivers. They can take long, so other pods' operations go on meanwhile.
+    /// Mounts NFS exports and the volumes of storage drivers. They can take long, so other pods' operations go on meanwhile.
     async fn mount_volumes(&self, order: &Order, permit: Permit) -> Result<(), OrderFailure> {
         drop(permit);
         let Some(pod) = &order.pod else { return Ok(()) };
+        for volume in &spec_of(pod).volumes {
+            if let Some(export) = NfsMount::of(&order.references, &self.layout, &order.identity, volume) {
+                let mounted = export.mount().await;
+                mounted.map_err(|error| failure("FailedMount", format!("volume {:?}: {error}", volume.name)))?;
+            }
+        }
         let mounts = MountOrder {
             pod,
             identity: &order.identity,

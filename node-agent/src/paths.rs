@@ -86,6 +86,15 @@ pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
     tree::remove(path)
 }
 
+/// Finds an installed program.
+pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
+    let search = std::env::var_os("PATH").unwrap_or_default();
+    // The PATH of a service manager may lack these directories.
+    let extra = ["/usr/sbin", "/sbin", "/usr/local/sbin"].map(PathBuf::from);
+    let mut directories = std::env::split_paths(&search).chain(extra);
+    directories.find_map(|directory| Some(directory.join(name)).filter(|path| path.is_file()))
+}
+
 /// The agent's directories.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {

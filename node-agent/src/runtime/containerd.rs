@@ -12,7 +12,7 @@ use crate::cgroups::{Hierarchies, agent_group};
 use crate::image::{PAUSE_IMAGE, write_pause_image};
 use crate::limits;
 use crate::network::pods::PluginDirectories;
-use crate::paths::{make_private_directory, replace_file};
+use crate::paths::{find_program, make_private_directory, replace_file};
 use crate::time::boot_id;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::statfs::{OVERLAYFS_SUPER_MAGIC, statfs};
@@ -467,14 +467,6 @@ fn configuration_file(config: &ContainerdConfig) -> PathBuf {
     config.directory.join("config.toml")
 }
 
-fn find_program(name: &str) -> Option<PathBuf> {
-    let search = std::env::var_os("PATH").unwrap_or_default();
-    // The PATH of a service manager may lack these directories.
-    let extra = ["/usr/sbin", "/sbin", "/usr/local/sbin"].map(PathBuf::from);
-    let mut directories = std::env::split_paths(&search).chain(extra);
-    directories.find_map(|directory| Some(directory.join(name)).filter(|path| path.is_file()))
-}
-
 /// Returns true if everything that containerd needs is installed.
 #[must_use]
 pub fn is_installed() -> bool {
@@ -512,7 +504,28 @@ fn configuration(config: &ContainerdConfig) -> Result<String, ContainerdError> {
         kind: OCI_TYPE,
     }];
     handlers.extend(HANDLERS.iter().filter_map(Handler::find));
-    Ok(daemon_configuration(config, &handlers))
+    Ok(daemon_configuration(config, &handlers) + &proxy_note(|name| std::env::var(name).ok()))
+}
+
+/// Returns a comment that changes with the proxy's variables. containerd outlives the agent, and reads them only when it starts.
+fn proxy_note(variable: impl Fn(&str) -> Option<String>) -> String {
+    let values = [
+        "HTTP_PROXY",
+        "HTTPS_PROXY",
+        "NO_PROXY",
+        "http_proxy",
+        "https_proxy",
+        "no_proxy",
+    ]
+    .map(variable);
+    if values.iter().all(Option::is_none) {
+        return String::new();
+    }
+    // A proxy's address can contain a password.
+    format!(
+        "# Digest of the proxy's variables: {}\n",
+        hex::encode(crate::network::hash(&format!("{values:?}")))
+    )
 }
 
 /// Lets all users pass through a run directory, and through `shared` if that is its parent. The root of a pod with users of its own is
@@ -721,5 +734,12 @@ mod tests {
         let found = containerd.recorded_pid();
         child.wait().unwrap();
         assert_eq!(found, Some(Pid::from_raw(child.id().cast_signed())));
+    }
+
+    #[test]
+    fn another_proxy_changes_the_configuration() {
+        let note = |address: &str| proxy_note(|name| (name == "HTTPS_PROXY").then(|| address.to_owned()));
+        assert_ne!(note("http://one"), note("http://two"));
+        assert_eq!(proxy_note(|_| None), "");
     }
 }

@@ -1,5 +1,6 @@
 //! Computes the files of a volume from the objects that it names.
 
+use super::nfs::NfsMount;
 use super::persistent::{self, Place};
 use super::tokens::{PodTokens, wanted};
 use crate::limits;
@@ -128,6 +129,9 @@ pub(super) fn of(
     if let Some(claim) = persistent::usable_claim(context.references, &identity, volume)? {
         let place = persistent::place_of(context.references, &context.node.layout, &identity, &claim);
         return place.map(Content::Persistent);
+    }
+    if let Some(mount) = NfsMount::of(context.references, &context.node.layout, &identity, volume) {
+        return Ok(Content::Persistent(Place::Nfs(mount)));
     }
     let mut files = Files::new(budget);
     if let Some(map) = &source.config_map {

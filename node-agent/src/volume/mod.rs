@@ -9,6 +9,7 @@ mod content;
 pub(crate) mod image;
 mod memory;
 pub(crate) mod nested;
+pub(crate) mod nfs;
 mod ownership;
 pub(crate) mod persistent;
 pub(crate) mod sub_path;
@@ -135,8 +136,8 @@ fn prepare_one(
         }
         // As in Kubernetes, paths of the host keep their owner.
         Content::Persistent(Place::Host(host)) | Content::Host(host) => check_host_path(&host).map_err(refused),
-        // The driver has mounted it already.
-        Content::Persistent(Place::Driver(_)) => Ok(()),
+        // It is mounted already.
+        Content::Persistent(Place::Driver(_) | Place::Nfs(_)) => Ok(()),
         Content::Persistent(Place::Device(path)) => check_path(&path.to_string_lossy(), "BlockDevice").map_err(refused),
         Content::Files(files) => atomic::write(&place, &files, group).map_err(io_failed),
         Content::Image => Ok(()),

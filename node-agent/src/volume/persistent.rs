@@ -4,6 +4,7 @@
 //! [`LOCAL_VOLUME_NODE`] is a directory below the agent's data directory. The last part of its path names it there, so it
 //! is found even if the data directory was moved.
 
+use super::nfs::NfsMount;
 use crate::mounts::unmount_below;
 use crate::paths::{Layout, join_component, remove_tree};
 use crate::pod::References;
@@ -28,6 +29,8 @@ pub(crate) enum Place {
     Host(HostPathVolumeSource),
     /// A directory where a storage driver mounts it.
     Driver(PathBuf),
+    /// A directory where the agent mounts an NFS export.
+    Nfs(NfsMount),
     /// A block device.
     Device(PathBuf),
 }
@@ -37,6 +40,7 @@ impl Place {
     pub(crate) fn path(&self) -> &Path {
         match self {
             Self::Own(path) | Self::Local(path) | Self::Driver(path) | Self::Device(path) => path,
+            Self::Nfs(mount) => &mount.path,
             Self::Host(host) => Path::new(&host.path),
         }
     }
@@ -138,6 +142,11 @@ pub(crate) fn place_of(
             host_path: Some(host), ..
         } => Ok(Place::Host(host)),
         PersistentVolumeSource { local: Some(local), .. } => Ok(Place::Local(local.path.into())),
+        PersistentVolumeSource { nfs: Some(nfs), .. } => {
+            // No volume of a pod has this character in its name.
+            let mount = NfsMount::new(nfs, spec.mount_options, layout, &pod.uid, &format!("~{claim}"));
+            mount.map(Place::Nfs).ok_or_else(|| refused("its name is no file name"))
+        }
         _ => Err(refused("volumes of this type are not supported")),
     }
 }

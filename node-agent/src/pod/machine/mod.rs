@@ -18,6 +18,7 @@ use crate::plugins::csi::volume::{awaited_attachment, of_pod};
 use crate::runtime::{ContainerInfo, ContainerState, SandboxInfo, SandboxState};
 use crate::time::Tick;
 use crate::volume::is_mount;
+use crate::volume::nfs::NfsMount;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use step::Step;
@@ -223,7 +224,10 @@ impl<'a> Machine<'a> {
             return self.wind_down(pod);
         }
         self.journal.has_data = true;
-        let has_mounts = self.input.node.mounts_volumes() && spec_of(pod).volumes.iter().any(is_mount);
+        let (node, mut volumes) = (self.input.node, spec_of(pod).volumes.iter());
+        let is_export =
+            |volume| NfsMount::of(self.input.references, &node.layout, self.input.identity, volume).is_some();
+        let has_mounts = node.mounts_volumes() && volumes.any(|volume| is_mount(volume) || is_export(volume));
         self.journal.holds_volumes |= has_mounts || !of_pod(pod, self.input.identity, self.input.references).is_empty();
         if let Some(step) = self.volume_images_step(pod) {
             return step;
