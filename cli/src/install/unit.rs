@@ -44,7 +44,7 @@ pub(crate) fn unit(daemon: Daemon, program: &str) -> String {
 Description=Trireme {name}
 Documentation=man:trireme-{name}(1)
 Wants=network-online.target
-After=network-online.target time-sync.target
+After=network-online.target time-sync.target containerd.service crio.service
 StartLimitIntervalSec=0
 
 [Service]
