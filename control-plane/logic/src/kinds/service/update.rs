@@ -68,7 +68,8 @@ fn keep_families(new: &mut ServiceSpec, old: &ServiceSpec) {
 
 fn drop_fields_of_old_type(new: &mut ServiceSpec, old: &ServiceSpec) {
     if has_cluster_ip(old) && !has_cluster_ip(new) {
-        if (&new.cluster_ip, &new.cluster_ips) == (&old.cluster_ip, &old.cluster_ips) {
+        // Clients from before dual stack clear only `clusterIP`.
+        if new.cluster_ips == old.cluster_ips && (new.cluster_ip.is_empty() || new.cluster_ip == old.cluster_ip) {
             new.cluster_ip.clear();
             new.cluster_ips.clear();
         }

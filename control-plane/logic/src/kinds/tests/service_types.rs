@@ -70,6 +70,16 @@ fn every_type_can_become_every_other() {
     }
 }
 
+#[test]
+fn a_cleared_address_clears_the_list_of_addresses() {
+    let [(_, old), ..] = of_every_type();
+    let (spec, errors) = patched(
+        &*old,
+        &json!({"type": "ExternalName", "externalName": "shop", "clusterIP": ""}),
+    );
+    assert!(errors.is_empty() && spec.get("clusterIPs").is_none(), "{errors:?}");
+}
+
 /// A client that changes such a field explicitly gets an error.
 #[test]
 fn what_the_client_changes_is_not_dropped() {
