@@ -249,7 +249,7 @@ fn dns_queries_reach(socket_port: u16) {
     assert_eq!(lab.call(&over_udp), [relayed.clone(), Reply::Silence, Reply::Silence]);
     assert_eq!(lab.call(&[over_tcp]), [relayed]);
 
-    lab.node.run(|| serve(SocketAddr::new(address(DNS), socket_port)));
+    lab.node.run(move || serve(SocketAddr::new(address(DNS), socket_port)));
     assert_eq!(lab.call(&over_udp), [answer(DNS, A), answer(DNS, DNS), answer(DNS, C)]);
     let others =
         [(NODE, DNS, 53), (C, GATEWAY, RELAY_PORT)].map(|(from, to, port)| query(from, to, port, Protocol::Tcp));
