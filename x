@@ -12,6 +12,7 @@
 #   ./x day-two [STEP...] [--previous PROGRAM]  three machines from the packages: upgrade, gameday, downgrade, replace, rotate,
 #                                               restore and uninstall, while clients write and leaders die; needs root. With
 #                                               --systemd, they boot a fresh Debian, run containers, and one reboots
+#   ./x vm [CASE...] [--systemd-driver]         a node in a virtual machine with Debian 13: cgroup v2, AppArmor, NFS; needs root
 #   ./x soak [--minutes N]                      all long tests, one after the other; the next six run one each
 #   ./x apps [APPLICATION...] [--minutes N | --plant]
 #                                               real applications under updates and faults, and a search for leaks; needs root
@@ -375,6 +376,13 @@ day_two() {
     as_root tests/day_two/run.py --trireme target/release/trireme "$@"
 }
 
+virtual_machine() {
+    build_release
+    install_package_tools
+    install_packages <<<$'python3 python3\ndebootstrap debootstrap\nmkfs.ext4 e2fsprogs\nqemu-system-x86_64 qemu-system-x86\nssh openssh-client'
+    as_root tests/vm/run.py --trireme target/release/trireme "$@"
+}
+
 dashboards() {
     [ -d "${1:-}/manifests" ] ||
         die "usage: ./x dashboards CHECKOUT, with a clone of https://github.com/prometheus-operator/kube-prometheus"
@@ -406,6 +414,7 @@ case "$command" in
     build) build_release ;;
     package) package "$@" ;;
     day-two) day_two "$@" ;;
+    vm) virtual_machine "$@" ;;
     up)
         build_up
         exec target/up/trireme up --image-dir "$IMAGE_DIR" --filename examples/hello.yaml "$@"
