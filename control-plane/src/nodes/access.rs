@@ -141,8 +141,8 @@ mod tests {
             let meta = json!({"metadata": {"name": name, "namespace": "shop", "uid": name}});
             objects.push(object::<Secret>(&meta));
             objects.push(object::<ConfigMap>(&meta));
-            let claim =
-                json!({"metadata": meta["metadata"], "spec": {"volumeName": name}, "status": {"phase": "Bound"}});
+            let mut claim = json!({"metadata": meta["metadata"], "spec": {"volumeName": name}});
+            claim["metadata"]["annotations"] = json!({storage::BIND_COMPLETED: "yes"});
             objects.push(object::<PersistentVolumeClaim>(&claim));
             let csi = json!({"driver": "disk", "nodePublishSecretRef": {"namespace": "driver", "name": name}});
             let spec = json!({"claimRef": meta["metadata"], "csi": csi});
