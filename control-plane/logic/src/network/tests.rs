@@ -325,5 +325,7 @@ fn a_step_continues_with_the_current_entries() {
     let entries: Vec<_> = step.entries.iter().map(|key| cluster.state.entry(key)).collect();
     assert_eq!((entries.len(), &entries), (2, &changed));
     // A state that has forgotten the removal gives the same entry.
-    assert_eq!(NetworkState::default().entry(&step.entries[1]), changed[1]);
+    let is_removal = |entry: &bytes::Bytes| NetworkEntry::decode(entry.clone()).unwrap().value.is_none();
+    let removal = changed.iter().position(is_removal).expect("a removal");
+    assert_eq!(NetworkState::default().entry(&step.entries[removal]), changed[removal]);
 }
