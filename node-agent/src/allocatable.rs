@@ -1,6 +1,7 @@
 //! Computes the part of the machine that pods can request. Pure.
 
 use crate::convert::quantity_value;
+use crate::limits;
 use crate::pod::resources::{Amounts, MILLI_PER_UNIT};
 use crate::pressure::{EvictionThresholds, Signal};
 use std::str::FromStr;
@@ -39,11 +40,27 @@ impl FromStr for Reserved {
     }
 }
 
+/// Returns the memory that pods do not get if no reservation names any, in whole MiB. Both amounts are thousandths of a byte.
+///
+/// A pod can fill memory faster than eviction acts. Without a reserve, the kernel then drops the code of the agent, the runtime and
+/// the server from its cache, and the node stalls.
+fn default_memory_reserve(capacity: i128) -> i128 {
+    const MEBIBYTE: i128 = (1 << 20) * MILLI_PER_UNIT;
+    let part = |percent: i128| capacity * percent / 100 / MEBIBYTE;
+    let wanted = limits::MEMORY_RESERVE_BASE_MEBIBYTES + part(limits::MEMORY_RESERVE_PERCENT);
+    wanted.min(part(limits::MEMORY_RESERVE_MAX_PERCENT)) * MEBIBYTE
+}
+
 /// Returns what is left for pods after the reservations. The control group of all pods has this limit.
 pub(crate) fn unreserved(capacity: &Amounts, reserved: &[&Reserved]) -> Amounts {
     let mut left = capacity.clone();
     for (name, amount) in &mut left {
-        let kept: i128 = reserved.iter().filter_map(|reserved| reserved.0.get(name)).sum();
+        let given = reserved.iter().filter_map(|reserved| reserved.0.get(name).copied());
+        let kept = match given.reduce(i128::saturating_add) {
+            Some(sum) => sum,
+            None if name == "memory" => default_memory_reserve(*amount),
+            None => 0,
+        };
         *amount = (*amount - kept).max(0);
     }
     left
@@ -89,6 +106,22 @@ mod tests {
         assert_eq!(unreserved(&capacity, &[&all])["memory"], 0);
         for bad in ["cpu", "cpu=x", "pods=3", "memory=-1"] {
             assert!(bad.parse::<Reserved>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn memory_is_reserved_unless_a_reservation_names_it() {
+        for (machine, given, kept) in [
+            (512, "", 153),
+            (2_048, "", 440),
+            (2_048, "cpu=1", 440),
+            (65_536, "", 1_710),
+            (2_048, "memory=0", 0),
+            (2_048, "memory=10Mi", 10),
+        ] {
+            let memory = |mebibytes: i128| Amounts::from([("memory".to_owned(), (mebibytes << 20) * MILLI_PER_UNIT)]);
+            let left = unreserved(&memory(machine), &[&Reserved::default(), &given.parse().unwrap()]);
+            assert_eq!(left, memory(machine - kept), "{machine} MiB, {given:?}");
         }
     }
 }

@@ -165,6 +165,12 @@ pub(crate) const POST_START_HOOK_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) const GRACE_AFTER_WAIT_MIN: Duration = Duration::from_secs(2);
 /// Period for checking how much memory and disk space are left, and for measuring pods with a limit on disk space.
 pub(crate) const PRESSURE_CHECK_PERIOD: Duration = Duration::from_secs(10);
+/// Memory that pods do not get by default, in MiB: for the kernel, the agent, the runtime and a small server.
+pub(crate) const MEMORY_RESERVE_BASE_MEBIBYTES: i128 = 400;
+/// Part of the machine's memory that is added to that, in percent. Larger machines run more shims.
+pub(crate) const MEMORY_RESERVE_PERCENT: i128 = 2;
+/// Largest part of a small machine's memory that is reserved by default, in percent.
+pub(crate) const MEMORY_RESERVE_MAX_PERCENT: i128 = 30;
 /// Time for which a node keeps a condition such as DiskPressure after the last shortage.
 pub(crate) const PRESSURE_TRANSITION_PERIOD: Duration = Duration::from_secs(300);
 /// Delay before the agent listens again for the machine's shutdown.

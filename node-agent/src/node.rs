@@ -351,7 +351,7 @@ mod tests {
         );
         let status = node.status.unwrap();
         assert_eq!(status.allocatable["cpu"].to_string(), "2");
-        assert_eq!(status.allocatable["memory"].to_string(), "924Mi");
+        assert_eq!(status.allocatable["memory"].to_string(), "617Mi");
         assert_eq!(status.capacity["memory"].to_string(), "1Gi");
         assert_eq!(status.capacity["pods"].to_string(), "110");
         assert_eq!(node.metadata.unwrap().labels["kubernetes.io/hostname"], "node-1");

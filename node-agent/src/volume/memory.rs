@@ -19,17 +19,22 @@ const SECRETS_MAX_BYTES: i64 = 64 << 20;
 
 /// Returns the size limit of a volume in memory, in bytes; `None` for a volume on disk.
 ///
-/// As in Kubernetes, an emptyDir volume is as large as its own limit, the pod's memory or the node's, whatever is least.
+/// As in Kubernetes, an emptyDir volume is as large as its own limit, the pod's memory or the node's allocatable memory,
+/// whatever is least.
 pub(super) fn size_of(context: &Context<'_>, volume: &Volume) -> Option<i64> {
     let source = volume.volume_source.as_ref()?;
     if can_hold_secrets(source) {
         return Some(SECRETS_MAX_BYTES);
     }
     let directory = source.empty_dir.as_ref().filter(|source| source.medium == MEMORY)?;
-    let limits = [directory.size_limit.as_ref().and_then(bytes), pod_limit(context.pod)];
-    let node = context.node.memory_bytes;
+    let allocatable = context.node.allocatable.get("memory");
+    let limits = [
+        directory.size_limit.as_ref().and_then(bytes),
+        pod_limit(context.pod),
+        allocatable.and_then(|amount| i64::try_from(amount / 1_000).ok()),
+    ];
     let limits = limits.into_iter().flatten().filter(|limit| *limit > 0);
-    Some(limits.chain([node]).min().unwrap_or(node))
+    Some(limits.fold(context.node.memory_bytes, i64::min))
 }
 
 pub(super) fn can_hold_secrets(source: &VolumeSource) -> bool {
