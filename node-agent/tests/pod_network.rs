@@ -5,7 +5,7 @@ use crate::support::namespace::Namespace;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::net::{IpAddr, TcpStream};
+use std::net::{IpAddr, TcpStream, UdpSocket};
 use std::path::Path;
 use tokio::time::Instant;
 use trireme_node_agent::network::pods::{NodeNetwork, PodNetwork};
@@ -59,11 +59,23 @@ fn a_pod_cannot_fill_the_table_of_neighbours() {
     }
     let (host, pod) = (Host::new(&["10.1.2.0/24"]), Pod::new("one"));
     let own = host.add(&pod)[0];
+    // These commands stand in for options of sockets, and for a raw socket.
+    pod.namespace.command("ip route add 10.9.0.0/24 dev eth0");
+    pod.namespace.command("ip address add fe80::1/64 dev eth0 nodad");
+    let send = |from: &'static str, to: &'static str| {
+        let _ = pod
+            .namespace
+            .run(move || UdpSocket::bind((from, 0)).unwrap().send_to(b"", (to, 9)));
+    };
+    send("0.0.0.0", "10.9.0.1");
+    send("::", "fe80::2%eth0");
+    let neighbours = pod.namespace.command("ip neighbour");
+    assert_eq!(neighbours.matches("FAILED").count(), 2, "{neighbours}");
+
     pod.namespace.command("ip address add 10.1.3.9 dev eth0");
-    pod.namespace.run(|| {
-        let forged = std::net::UdpSocket::bind("10.1.3.9:0").unwrap();
-        forged.send_to(b"", "10.1.2.1:9").unwrap();
-    });
+    pod.namespace.command("sysctl net.ipv4.neigh.eth0.mcast_solicit=3");
+    pod.namespace.command("ip neighbour del 10.1.2.1 dev eth0");
+    send("10.1.3.9", "10.1.2.1");
     transfer(&host.namespace, &pod.namespace, own);
     let neighbours = host.namespace.command("ip -4 neighbour");
     assert_eq!(neighbours.lines().count(), 1, "{neighbours}");

@@ -369,6 +369,28 @@ fn forged_source_addresses_are_dropped() {
 }
 
 #[test]
+fn link_local_source_addresses_of_pods_are_dropped() {
+    let Some(lab) = Lab::new() else { return };
+    write_pods(&lab);
+    let (own, to) = (cases::twin(address(A)), SocketAddr::new(cases::twin(address(NODE)), 9));
+    let receiver = lab.node.run(move || UdpSocket::bind(to).unwrap());
+    receiver.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    let pod = lab.end(A);
+    pod.command("ip address add fe80::bad/64 dev eth0 nodad");
+    for sources in [
+        vec![own.to_string()],
+        vec!["fe80::bad%eth0".to_owned(), own.to_string()],
+    ] {
+        pod.run(move || {
+            for source in sources {
+                UdpSocket::bind((source, 0)).unwrap().send_to(b"?", to).unwrap();
+            }
+        });
+        assert_eq!(receiver.recv_from(&mut [0]).unwrap().1.ip(), own);
+    }
+}
+
+#[test]
 fn flows_are_listed_and_ended() {
     let Some(lab) = Lab::new() else { return };
     let mut service = cases::service([cases::endpoint(B)]);

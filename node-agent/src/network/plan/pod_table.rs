@@ -104,7 +104,18 @@ impl PodPlan {
             Rule::new([sender, Match::NoWayBack], Action::Drop).comment("policies know pods by their addresses")
         });
         for family in &mut self.families {
-            family.table.set_chain("sources", Some(base), rules.to_vec());
+            let mut rules = rules.to_vec();
+            if family.table.family == Family::V6 {
+                // Every interface leads back to all of these addresses.
+                let link_local = Match::Range {
+                    field: Field::Source,
+                    range: AddressRange::single(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0).into()).widen(10),
+                    is_negated: false,
+                };
+                let rule = Rule::new([Match::FromPod, link_local], Action::Drop);
+                rules.push(rule.comment("replies would fill the table of neighbours"));
+            }
+            family.table.set_chain("sources", Some(base), rules);
         }
         self
     }

@@ -220,7 +220,7 @@ fn configure(
     kernel
         .set_alias(host.index, &record.to_string())
         .map_err(doing("recording the pod's addresses"))?;
-    let hardware_address = namespace.run(|| configure_inside(&attachment.interface, &addresses, has_ipv6))?;
+    let hardware_address = namespace.run(|| configure_inside(attachment, &addresses, has_ipv6))?;
     Ok(Attached {
         host: host.clone(),
         hardware_address,
@@ -265,7 +265,13 @@ fn candidates(range: AddressRange, interface: u32) -> impl Iterator<Item = IpAdd
 }
 
 /// Sets up the interface in the pod's network namespace, where this thread is; gives its hardware address.
-fn configure_inside(name: &str, addresses: &[(IpAddr, IpAddr)], has_ipv6: bool) -> Result<Vec<u8>, AttachError> {
+fn configure_inside(
+    attachment: &Attachment,
+    addresses: &[(IpAddr, IpAddr)],
+    has_ipv6: bool,
+) -> Result<Vec<u8>, AttachError> {
+    let name = &attachment.interface;
+    disable_solicitation(name).map_err(doing("disabling the pod's search for neighbours"))?;
     let mut kernel = Kernel::open().map_err(doing("connecting to the kernel"))?;
     let mut find = |name: &str| {
         let found = kernel
@@ -286,6 +292,9 @@ fn configure_inside(name: &str, addresses: &[(IpAddr, IpAddr)], has_ipv6: bool) 
         kernel
             .add_address(interface.index, *address)
             .map_err(doing("adding the pod's address"))?;
+        kernel
+            .add_neighbour(interface.index, *gateway, attachment.hardware_address())
+            .map_err(doing("adding the pod's gateway"))?;
         let everywhere = AddressRange::new(*gateway, 0).into_iter();
         let to_gateway = Route {
             destination: AddressRange::single(*gateway),
@@ -498,10 +507,24 @@ fn filter_arp(interface: &str) -> io::Result<()> {
     std::fs::write(directory.join("arp_filter"), "1")
 }
 
+/// Makes a pod's packets to other neighbours than its gateway fail at once. The kernel frees failed entries when the shared table
+/// is full, but not those for which it still searches.
+fn disable_solicitation(interface: &str) -> io::Result<()> {
+    std::fs::write(format!("/proc/sys/net/ipv4/neigh/{interface}/mcast_solicit"), "0")?;
+    or_without_ipv6(std::fs::write(
+        format!("/proc/sys/net/ipv6/neigh/{interface}/mcast_solicit"),
+        "0",
+    ))
+}
+
 /// Keeps a pod from posing as the host's router (CVE-2020-10749), and from reaching the host at a link-local address.
 fn disable_ipv6(interface: &str) -> io::Result<()> {
     let directory = Path::new("/proc/sys/net/ipv6/conf").join(interface);
-    match std::fs::write(directory.join("disable_ipv6"), "1") {
+    or_without_ipv6(std::fs::write(directory.join("disable_ipv6"), "1"))
+}
+
+fn or_without_ipv6(written: io::Result<()>) -> io::Result<()> {
+    match written {
         // The kernel has no IPv6, or the interface's packets are too small for it.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         written => written,
