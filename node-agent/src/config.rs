@@ -78,6 +78,8 @@ pub struct AgentConfig {
     /// Network plugin of the pods. If unset, it is the agent with its own containerd, and another program with a runtime
     /// that is there already.
     pub network_plugin: Option<NetworkPlugin>,
+    /// Directory of network plugins, instead of `/opt/cni/bin`. The agent's own runtime with its own plugin uses neither.
+    pub cni_bin_dir: Option<PathBuf>,
     /// Path of packets between the pods of different nodes.
     pub tunnel: TunnelSettings,
     /// The node's pod addresses, if they are not to be chosen for it.
@@ -128,6 +130,7 @@ impl AgentConfig {
             static_pods: None,
             credential_providers: None,
             network_plugin: None,
+            cni_bin_dir: None,
             tunnel: TunnelSettings::default(),
             pod_cidr: None,
             addresses: Vec::new(),

@@ -179,6 +179,16 @@ impl Layout {
         self.root.join("arriving-images")
     }
 
+    /// FIFOs of commands, with a runtime that the agent has not started.
+    pub(crate) fn fifos(&self) -> PathBuf {
+        self.root.join("fifos")
+    }
+
+    /// File with the name under which the last agent ran containers.
+    pub(crate) fn instance(&self) -> PathBuf {
+        self.root.join("instance")
+    }
+
     /// The process runtime's images, sandboxes and containers.
     pub(crate) fn process_runtime(&self) -> PathBuf {
         self.root.join("process")

@@ -9,7 +9,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use trireme_node_agent::{AgentConfig, RuntimeChoice, teardown};
+use tokio_util::sync::CancellationToken;
+use trireme_node_agent::{AgentConfig, AgentError, RuntimeChoice, teardown};
 use trireme_proto::api::core::v1::{
     EmptyDirVolumeSource, ImageVolumeSource, Pod, PodStatus, ResourceRequirements, Volume, VolumeMount, VolumeSource,
 };
@@ -492,6 +493,23 @@ async fn a_volume_shows_the_files_of_an_image_and_leaves_nothing() {
         })
         .await;
         agent.stop().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_data_directory_cannot_move_while_its_pods_run() {
+    on_containerd(|cluster, config| async move {
+        let agent = Agent::start(&config);
+        cluster.put_pod(&pod("web", "Always", &[]));
+        reported(&cluster, "uid-web", is_ready).await;
+        agent.stop().await;
+        let mut moved = config.clone();
+        moved.data_dir.set_file_name("moved");
+        std::os::unix::fs::symlink(&config.data_dir, &moved.data_dir).unwrap();
+        let run = trireme_node_agent::run(moved, CancellationToken::new());
+        let outcome = tokio::time::timeout(crate::support::DEADLINE, run).await;
+        assert!(matches!(outcome, Ok(Err(AgentError::Moved { .. }))), "{outcome:?}");
     })
     .await;
 }

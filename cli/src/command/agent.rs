@@ -114,6 +114,9 @@ pub(crate) struct AgentArgs {
     /// Network plugin of the pods; `trireme` unless --containerd-socket is given
     #[arg(long, value_enum, value_name = "KIND")]
     cni: Option<Cni>,
+    /// Directory in which the runtime looks for network plugins; Debian's containerd service uses /usr/lib/cni (default: /opt/cni/bin)
+    #[arg(long, value_name = "DIR")]
+    cni_bin_dir: Option<PathBuf>,
     /// UDP port for packets between pods of nodes that are not on one link; the same on all nodes
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     vxlan_port: Option<u16>,
@@ -141,7 +144,8 @@ pub(crate) struct AgentArgs {
     /// Kernel settings that pods may change beside the safe ones, such as net.core.somaxconn,kernel.msg*
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     allowed_unsafe_sysctls: Vec<String>,
-    /// Resources for the agent and the container runtime, such as cpu=100m,memory=200Mi; pods do not get them
+    /// Resources for the agent and the container runtime, such as cpu=100m,memory=200Mi; pods do not get them (default,
+    /// unless a reservation names memory: 400Mi plus 2% of the memory, at most 30%)
     #[arg(long, default_value = "", hide_default_value = true, value_name = "LIST")]
     kube_reserved: Reserved,
     /// Resources for the machine's other programs; pods do not get them
@@ -200,6 +204,7 @@ impl AgentArgs {
         let plugins = self.image_credential_provider_config;
         config.credential_providers = plugins.zip(self.image_credential_provider_bin_dir);
         config.network_plugin = self.cni.map(Cni::plugin);
+        config.cni_bin_dir = self.cni_bin_dir;
         config.tunnel.port = self.vxlan_port.unwrap_or(config.tunnel.port);
         config.tunnel.always = self.vxlan_always;
         if let Some(cidr) = &self.pod_cidr {

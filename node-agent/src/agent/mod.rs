@@ -15,7 +15,7 @@ pub use hollow::{HollowConfig, run_hollow};
 pub use logind::LOGIND_CONFIGURATION;
 
 use self::driver::EndPolicy;
-use crate::cgroups::{GroupNames, GroupSettings, PodGroups, cpu_shares};
+use crate::cgroups::{GroupDriver, GroupNames, GroupSettings, Hierarchies, PodGroups, cpu_shares};
 use crate::config::{AgentConfig, RuntimeChoice};
 use crate::events::PodEvent;
 use crate::image::provider::{CredentialProviders, ProviderError};
@@ -72,6 +72,14 @@ pub enum AgentError {
     /// Another agent uses the same data directory.
     #[error("another agent is using the data directory {path}")]
     InUse {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// The data directory was copied or moved while its pods ran. They would run twice.
+    #[error(
+        "pods still run from an earlier place of the data directory {path}; reboot the machine, or use the old --data-dir"
+    )]
+    Moved {
         /// The directory.
         path: PathBuf,
     },
@@ -206,6 +214,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
     // Join first, to report an invalid token before anything is started.
     let credentials = credentials(config, &store).await?;
     if config.runtime != RuntimeChoice::Process {
+        record_instance(config, &layout)?;
         protect_from_memory_shortage();
         // containerd inherits the mask. With a stricter one, other users than root cannot enter a container's root directory.
         nix::sys::stat::umask(Mode::S_IWGRP | Mode::S_IWOTH);
@@ -415,6 +424,28 @@ fn open_data_directory(config: &AgentConfig, layout: &Layout) -> Result<Flock<st
     })
 }
 
+/// Records the agent's name on this machine. Fails if pods run under an earlier name, because this agent would not see them.
+fn record_instance(config: &AgentConfig, layout: &Layout) -> Result<(), AgentError> {
+    let has_pods = |instance: &str| {
+        let groups =
+            [GroupDriver::Cgroupfs, GroupDriver::Systemd].map(|driver| GroupNames::new(instance, driver).all_pods());
+        groups
+            .iter()
+            .any(|group| !Hierarchies::of_machine().processes(&group.path()).is_empty())
+    };
+    match std::fs::read_to_string(layout.instance()) {
+        Ok(earlier) if earlier == config.instance() => {}
+        Ok(earlier) if has_pods(&earlier) => {
+            return Err(AgentError::Moved {
+                path: config.data_dir.clone(),
+            });
+        }
+        // A node with a full disk must start, too.
+        _ => drop(replace_file(&layout.instance(), config.instance().as_bytes(), 0o600)),
+    }
+    Ok(())
+}
+
 async fn credentials(config: &AgentConfig, store: &IdentityStore) -> Result<Credentials, AgentError> {
     let unusable = |source| AgentError::DataDirectory {
         path: config.data_dir.clone(),
@@ -452,7 +483,11 @@ fn plugin_directories(config: &AgentConfig, layout: &Layout) -> PluginDirectorie
     if config.runtime == RuntimeChoice::Containerd && config.connects_pods() {
         PluginDirectories::below(&layout.containerd())
     } else {
-        PluginDirectories::standard()
+        let standard = PluginDirectories::standard();
+        PluginDirectories {
+            programs: config.cni_bin_dir.clone().unwrap_or(standard.programs),
+            ..standard
+        }
     }
 }
 
@@ -482,9 +517,12 @@ async fn start_runtime(
     Ok(match &config.runtime {
         RuntimeChoice::Containerd => {
             let containerd = Containerd::start(containerd_config(config, layout)).await?;
-            (Arc::new(containerd.runtime()), Some(containerd))
+            (Arc::new(containerd.runtime().without_old_fifos()), Some(containerd))
         }
-        RuntimeChoice::Cri { socket } => (Arc::new(CriRuntime::new(socket, &config.instance())), None),
+        RuntimeChoice::Cri { socket } => {
+            let runtime = CriRuntime::new(socket, &config.instance(), layout.fifos());
+            (Arc::new(runtime.without_old_fifos()), None)
+        }
         RuntimeChoice::Process => {
             let directory = layout.process_runtime();
             let runtime = ProcessRuntime::open(&directory, config.loopback_addresses(), config.shim.clone())?;

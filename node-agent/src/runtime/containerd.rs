@@ -258,7 +258,9 @@ impl Containerd {
     /// Returns a client for this node's pods.
     #[must_use]
     pub fn runtime(&self) -> CriRuntime {
-        CriRuntime::new(&self.config.socket(), &self.config.node)
+        // In memory, so that a full disk stops no command.
+        let fifos = self.config.run_directory.join("fifos");
+        CriRuntime::new(&self.config.socket(), &self.config.node, fifos)
             .with_own_containerd(Arc::clone(&self.marker), self.config.state().join(BUNDLES))
     }
 

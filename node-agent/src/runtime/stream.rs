@@ -4,6 +4,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 use trireme_proto::v1::{StandardStreams, StreamChannel, StreamData, StreamOutcome};
 
 pub use trireme_proto::v1::stream_frame::Frame;
@@ -78,6 +79,21 @@ pub(super) fn failed(error: impl Into<String>) -> StreamOutcome {
         exit_code: 0,
         error: error.into(),
     }
+}
+
+/// Runs a stream in a task that outlives its user. The token is cancelled when the user has gone.
+pub(super) fn detached<F>(run: impl FnOnce(CancellationToken) -> F) -> StreamRun
+where
+    F: Future<Output = StreamOutcome> + Send + 'static,
+{
+    let gone = CancellationToken::new();
+    let present = gone.clone().drop_guard();
+    let task = tokio::spawn(run(gone));
+    async move {
+        let _present = present;
+        task.await.unwrap_or_else(|error| failed(error.to_string()))
+    }
+    .boxed()
 }
 
 /// Sends what is read from `source` until its end.

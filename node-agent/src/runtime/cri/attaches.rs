@@ -3,13 +3,11 @@
 //! With these versions the agent does not hang up. It ends standard input, and drops the output until containerd ends the attach:
 //! at once if the user had the container's standard input, else when the container ends.
 
-use super::super::stream::{Frame, StreamEnds, StreamRun, failed};
+use super::super::stream::{Frame, StreamEnds, StreamRun, detached};
 use super::super::{RuntimeError, RuntimeVersion};
 use super::slots::Slot;
 use crate::limits;
-use futures::FutureExt as _;
 use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
 use trireme_proto::v1::StreamChannel;
 
 /// Returns true if the runtime has the fault. An unreadable version of containerd counts as old.
@@ -54,9 +52,7 @@ pub(super) fn pipe() -> (StreamEnds, StreamEnds) {
 
 /// Connects a user to `run`. When the user has gone, `run` goes on and keeps the slot.
 pub(super) fn outlast(run: StreamRun, mut runtime: StreamEnds, mut user: StreamEnds, slot: Slot) -> StreamRun {
-    let gone = CancellationToken::new();
-    let present = gone.clone().drop_guard();
-    let task = tokio::spawn(async move {
+    detached(move |gone| async move {
         let _slot = slot;
         let input = async {
             tokio::select! {
@@ -77,12 +73,7 @@ pub(super) fn outlast(run: StreamRun, mut runtime: StreamEnds, mut user: StreamE
             (outcome, ()) = futures::future::join(run, output) => outcome,
             never = input => never,
         }
-    });
-    async move {
-        let _present = present;
-        task.await.unwrap_or_else(|error| failed(error.to_string()))
-    }
-    .boxed()
+    })
 }
 
 /// Passes frames on until one side has closed.
@@ -99,6 +90,7 @@ mod tests {
     use super::super::super::stream::{data, exited, is_end_of_input};
     use super::super::slots::Slots;
     use super::*;
+    use futures::FutureExt as _;
 
     #[test]
     fn versions_with_the_fault_are_known() {

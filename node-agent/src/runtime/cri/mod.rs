@@ -64,6 +64,8 @@ pub struct CriRuntime {
     runtime: RuntimeServiceClient<Channel>,
     images: ImageServiceClient<Channel>,
     tasks: TasksClient<Channel>,
+    /// Directory for the FIFOs of commands that are starting.
+    fifos: PathBuf,
     /// Details by container and sandbox id. Only unchangeable ones are cached.
     known: Mutex<Known>,
     commands: Commands,
@@ -110,9 +112,9 @@ impl std::fmt::Debug for CriRuntime {
 
 impl CriRuntime {
     /// Creates a client of the runtime at `socket`. It sees only items with the label of `node`. It connects when first
-    /// used, and again after the runtime was restarted.
+    /// used, and again after the runtime was restarted. The runtime must see the directory `fifos` at the same path.
     #[must_use]
-    pub fn new(socket: &Path, node: &str) -> Self {
+    pub fn new(socket: &Path, node: &str, fifos: PathBuf) -> Self {
         let path = socket.to_owned();
         let connector = tower::service_fn(move |_: Uri| {
             let path = path.clone();
@@ -127,6 +129,7 @@ impl CriRuntime {
                 .max_decoding_message_size(limits::RUNTIME_ANSWER_MAX_BYTES),
             tasks: TasksClient::new(channel.clone()),
             images: ImageServiceClient::new(channel).max_decoding_message_size(limits::RUNTIME_ANSWER_MAX_BYTES),
+            fifos,
             known: Mutex::new(Known::default()),
             commands: Commands::default(),
             buffered: Slots::new(limits::BUFFERED_COMMANDS_PER_NAMESPACE_MAX),

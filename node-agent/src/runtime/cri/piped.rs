@@ -4,10 +4,10 @@
 //! (containerd's issue 13934). The rest of the input is lost, and the exit code is 0. Here the agent serves the FIFOs itself.
 
 use super::super::RuntimeError;
-use super::super::stream::{Frame, StreamEnds, StreamRun, copy, exited, failed, feed};
+use super::super::stream::{Frame, StreamEnds, StreamRun, copy, detached, exited, failed, feed};
 use super::{CONTAINERD_NAMESPACE, CriRuntime, call};
 use crate::limits;
-use futures::FutureExt as _;
+use crate::paths::{make_private_directory, remove_tree};
 use nix::errno::Errno;
 use nix::sys::stat::Mode;
 use serde_json::{Value, json};
@@ -42,6 +42,12 @@ pub(super) struct PipedCommand {
 }
 
 impl CriRuntime {
+    /// Removes the FIFOs that a killed agent has left.
+    pub(crate) fn without_old_fifos(self) -> Self {
+        let _ = remove_tree(&self.fifos);
+        self
+    }
+
     /// Prepares a command. Returns `None` if the streaming server must run it.
     pub(super) async fn piped_command(
         &self,
@@ -49,9 +55,9 @@ impl CriRuntime {
         words: &[String],
         streams: &StandardStreams,
     ) -> Result<Option<PipedCommand>, RuntimeError> {
-        let Some(own) = self.own.as_ref().filter(|_| streams.stdin && !streams.tty) else {
+        if !streams.stdin || streams.tty {
             return Ok(None);
-        };
+        }
         let Some(spec) = process_spec(&self.container_details(container_id).await?, words) else {
             return Ok(None);
         };
@@ -62,8 +68,7 @@ impl CriRuntime {
                 exec_id: hex::encode(rand::random::<[u8; 32]>()),
             },
             spec,
-            // If the agent is killed, containerd removes the directory with the container.
-            directory: make_fifos(&own.bundles.join(container_id)).map_err(problem)?,
+            directory: make_fifos(&self.fifos).map_err(problem)?,
         }))
     }
 }
@@ -72,20 +77,13 @@ impl PipedCommand {
     /// Starts the command. When the user has gone, its input ends and its output is no longer read, as with the streaming
     /// server.
     pub(super) fn start(self, streams: StandardStreams, ends: StreamEnds) -> StreamRun {
-        let gone = CancellationToken::new();
-        let present = gone.clone().drop_guard();
         let (mut tasks, process) = (self.tasks.clone(), self.process.clone());
-        let task = tokio::spawn(async move {
+        detached(move |gone| async move {
             let outcome = self.run(streams, ends, &gone).await;
             // This fails if the container is gone, and the record with it.
             let _ = call(OPERATION, tasks.delete_process(request(process))).await;
             outcome.map_or_else(|error| failed(error.one_line()), exited)
-        });
-        async move {
-            let _present = present;
-            task.await.unwrap_or_else(|error| failed(error.to_string()))
-        }
-        .boxed()
+        })
     }
 
     /// Returns the exit code, when the command has ended and its output is closed.
@@ -172,6 +170,7 @@ async fn open_input(path: &str) -> io::Result<pipe::Sender> {
 }
 
 fn make_fifos(parent: &Path) -> io::Result<TempDir> {
+    make_private_directory(parent)?;
     let directory = tempfile::tempdir_in(parent)?;
     for name in FIFOS {
         nix::unistd::mkfifo(&directory.path().join(name), Mode::S_IRUSR | Mode::S_IWUSR)?;
