@@ -262,7 +262,7 @@ def second_node(cluster):
     """udev can replace the hardware address of a new VXLAN device."""
     other = cluster.add_machine()
     try:
-        cluster.node.run("trireme install agent --vxlan-always")
+        cluster.configure("--vxlan-always")
         token = cluster.call("token create --role node")
         other.run(f"trireme install agent --vxlan-always --join {cluster.node.address}:6443 --token {token}")
         cluster.import_images()
@@ -288,7 +288,7 @@ def shutdown_delay(cluster):
     """The package unattended-upgrades has a shorter delay: kubernetes/kubernetes#102818."""
     file = "/usr/lib/systemd/logind.conf.d/unattended-upgrades-logind-maxdelay.conf"
     cluster.node.run(f"printf '[Login]\\nInhibitDelayMaxSec=30\\n' | install -D /dev/stdin {file}")
-    cluster.node.run("trireme install agent --shutdown-grace-period 60s")
+    cluster.configure("--shutdown-grace-period 60s")
     await_inhibitor(cluster)
     delay = "busctl get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager InhibitDelayMaxUSec"
     seconds = int(cluster.node.run(delay).split()[1]) // 1_000_000
@@ -301,7 +301,7 @@ def await_inhibitor(cluster):
 
 @case
 def graceful_shutdown(cluster):
-    cluster.node.run("trireme install agent --shutdown-grace-period 60s")
+    cluster.configure("--shutdown-grace-period 60s")
     spec = {"terminationGracePeriodSeconds": 50, "volumes": [{"name": "data", "hostPath": {"path": "/srv"}}]}
     script = "trap 'sleep 8; echo ok >/data/saved; exit 1' TERM; sleep 1d & wait"
     cluster.pod("slow", script, spec, volumeMounts=[{"name": "data", "mountPath": "/data"}])

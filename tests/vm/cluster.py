@@ -16,12 +16,12 @@ SHELL, HELLO = "trireme.local/shell:1", "trireme.local/hello:1"
 BUILD_SHELL = f"""set -e; mkdir -p shell/bin; cd shell; cp /usr/bin/busybox bin; ln -sf busybox bin/sh
 printf 'FROM scratch\\nCOPY bin /bin\\n' >Containerfile; trireme image build . --tag {SHELL}"""
 SYSTEMD_DRIVER = """set -e
-containerd config default | sed '/SystemdCgroup/s/false/true/; /sandbox_image/s|".*"|"trireme.local/pause:1"|; s|/usr/lib/cni|/opt/cni/bin|' >config
+containerd config default | sed '/SystemdCgroup/s/false/true/; /sandbox_image/s|".*"|"trireme.local/pause:1"|' >config
 mv config /etc/containerd/config.toml; systemctl restart containerd
 mkdir -p pause /etc/trireme; cp /usr/bin/busybox pause
 printf 'FROM scratch\\nCOPY busybox /sleep\\nENTRYPOINT ["/sleep", "1d"]\\n' >pause/Containerfile
 trireme image build pause --tag trireme.local/pause:1 --output pause.tar; ctr --namespace k8s.io image import pause.tar
-printf 'agent:\\n  containerd-socket: /run/containerd/containerd.sock\\n  cni: trireme\\n' >/etc/trireme/config.yaml"""
+printf 'agent:\\n  containerd-socket: /run/containerd/containerd.sock\\n  cni: trireme\\n  cni-bin-dir: /usr/lib/cni\\n' >/etc/trireme/config.yaml"""
 IDLE = "trap exit TERM; sleep 1d & wait"
 
 
@@ -64,6 +64,10 @@ class Cluster:
         kubeconfig = self.node.run("cat /var/lib/trireme/admin.kubeconfig")
         self.kubeconfig.write_text(re.sub(r"https://\S+:6443", f"https://{self.node.address}:6443", kubeconfig))
         self.import_images()
+
+    def configure(self, flags):
+        """Changes settings of the first node's agent."""
+        self.node.run(f"trireme install agent {flags} && systemctl restart trireme-agent")
 
     def import_images(self):
         self.node.run(BUILD_SHELL)
