@@ -102,6 +102,9 @@ pub(crate) const RETRY_FOR: Duration = Duration::from_secs(8);
 /// servers are down.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_200);
 
+/// Timeout of the TLS handshake with a server that has accepted the connection. It can be busy, or far away.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Time for which a command tries again while no server accepts a connection. Long enough for one that restarts.
 pub(crate) const RETRY_WHILE_UNREACHABLE: Duration = Duration::from_millis(800);
 

@@ -161,6 +161,7 @@ impl Session {
         config.acts_as = args.acts_as()?;
         config.retry_for = limits::RETRY_FOR;
         config.connect_timeout = limits::CONNECT_TIMEOUT;
+        config.handshake_timeout = limits::HANDSHAKE_TIMEOUT;
         config.retry_while_unreachable = limits::RETRY_WHILE_UNREACHABLE;
         config.give_up_without_quorum = true;
         let servers = config.endpoints.clone();

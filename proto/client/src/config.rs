@@ -41,6 +41,8 @@ pub struct ClientConfig {
     pub spread: bool,
     /// See [`limits::CONNECT_TIMEOUT`].
     pub connect_timeout: Duration,
+    /// See [`limits::HANDSHAKE_TIMEOUT`].
+    pub handshake_timeout: Duration,
     /// See [`limits::KEEPALIVE_INTERVAL`].
     pub keepalive_interval: Duration,
     /// See [`limits::REQUEST_TIMEOUT`].
@@ -68,6 +70,7 @@ impl ClientConfig {
             tls_server_name: None,
             spread: false,
             connect_timeout: limits::CONNECT_TIMEOUT,
+            handshake_timeout: limits::HANDSHAKE_TIMEOUT,
             keepalive_interval: limits::KEEPALIVE_INTERVAL,
             request_timeout: limits::REQUEST_TIMEOUT,
             retry_for: limits::RETRY_FOR,

@@ -246,8 +246,7 @@ impl Connection {
         let mut attempts = Vec::new();
         let mut untrusted = false;
         let start = |endpoint: String| async move {
-            let times = (config.connect_timeout, config.keepalive_interval, keepalive_timeout);
-            let result = dial(&endpoint, tls, times, &config.user_agent).await;
+            let result = dial(&endpoint, tls, config, keepalive_timeout).await;
             (endpoint, result)
         };
         running.extend(waiting.next().map(&start));

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::config::{ConfigError, Identity, split_endpoint};
+use crate::config::{ClientConfig, ConfigError, Identity, split_endpoint};
 use crate::limits;
 use crate::refusal::{Attentive, Refusal};
 use crate::token::CaDigest;
@@ -196,25 +196,26 @@ type TlsIo = TokioIo<Attentive<tokio_rustls::client::TlsStream<TcpStream>>>;
 pub(crate) async fn dial(
     address: &str,
     tls: &Tls,
-    (timeout, keepalive, keepalive_timeout): (Duration, Duration, Duration),
-    user_agent: &str,
+    config: &ClientConfig,
+    keepalive_timeout: Duration,
 ) -> Result<(Channel, Refusal), DialError> {
-    let attempt = async {
+    let connection = within(config.connect_timeout, address, connect(address)).await?;
+    let handshake = async {
         let refusal = Refusal::default();
-        let io = open(address, tls, refusal.clone()).await?;
+        let io = open(address, connection, tls, refusal.clone()).await?;
         let connect_error = |e: &dyn std::error::Error| DialError::Connect {
             address: address.to_owned(),
             reason: chain(e),
         };
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .and_then(|e| e.user_agent(user_agent.to_owned()))
+            .and_then(|e| e.user_agent(config.user_agent.clone()))
             .map_err(|e| connect_error(&e))?;
         let origin = format!("https://{address}")
             .parse()
             .map_err(|e: http::uri::InvalidUri| connect_error(&e))?;
         let channel = endpoint
             .origin(origin)
-            .http2_keep_alive_interval(keepalive)
+            .http2_keep_alive_interval(config.keepalive_interval)
             .keep_alive_timeout(keepalive_timeout)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
@@ -224,7 +225,15 @@ pub(crate) async fn dial(
             .map_err(|e| connect_error(&e))?;
         Ok((channel, refusal))
     };
-    tokio::time::timeout(timeout, attempt).await.unwrap_or_else(|_| {
+    within(config.handshake_timeout, address, handshake).await
+}
+
+async fn within<T>(
+    timeout: Duration,
+    address: &str,
+    step: impl Future<Output = Result<T, DialError>>,
+) -> Result<T, DialError> {
+    tokio::time::timeout(timeout, step).await.unwrap_or_else(|_| {
         Err(DialError::Timeout {
             address: address.to_owned(),
             after: timeout,
@@ -242,7 +251,8 @@ fn once(
     tower::service_fn(move |_uri| std::future::ready(io.take().ok_or(NotSent)))
 }
 
-async fn open(address: &str, tls: &Tls, refusal: Refusal) -> Result<TlsIo, DialError> {
+/// Opens the TCP connection. Returns it with the host of the address.
+async fn connect(address: &str) -> Result<(String, TcpStream), DialError> {
     let connect_error = |reason: String| DialError::Connect {
         address: address.to_owned(),
         reason,
@@ -252,6 +262,15 @@ async fn open(address: &str, tls: &Tls, refusal: Refusal) -> Result<TlsIo, DialE
         .await
         .map_err(|e| connect_error(plain(&e)))?;
     tcp.set_nodelay(true).map_err(|e| connect_error(plain(&e)))?;
+    Ok((host, tcp))
+}
+
+async fn open(
+    address: &str,
+    (host, tcp): (String, TcpStream),
+    tls: &Tls,
+    refusal: Refusal,
+) -> Result<TlsIo, DialError> {
     let tls_error = |reason: String| DialError::Tls {
         address: address.to_owned(),
         reason,
@@ -267,7 +286,10 @@ async fn open(address: &str, tls: &Tls, refusal: Refusal) -> Result<TlsIo, DialE
         if is_of_tls(&e) {
             tls_error(plain(&e))
         } else {
-            connect_error(plain(&e))
+            DialError::Connect {
+                address: address.to_owned(),
+                reason: plain(&e),
+            }
         }
     })?;
     if stream.get_ref().1.alpn_protocol() != Some(b"h2") {

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use trireme_proto::yaml::Bounds;
 
-/// Timeout for connecting to one server, including the TLS handshake.
+/// Timeout for opening a TCP connection to one server.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// Timeout of the TLS handshake. A stopped server accepts connections, and then causes this wait.
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Time without a connection after which the next server is tried in parallel.
 pub const CONNECT_STAGGER: Duration = Duration::from_millis(250);

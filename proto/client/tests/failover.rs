@@ -312,6 +312,20 @@ async fn a_silent_server_is_passed_by() {
 }
 
 #[tokio::test]
+async fn the_handshake_has_its_own_timeout() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let mut config = ClientConfig::new(vec![address.clone()], Authority::new().pem(), None);
+    config.retry_while_unreachable = Duration::ZERO;
+    config.handshake_timeout = Duration::from_millis(7);
+    let error = remove(&Client::new(config).unwrap()).await.unwrap_err();
+    let ClientError::Connect(error) = error else {
+        panic!("{error:?}")
+    };
+    assert_eq!(error.attempts, [format!("{address}: no answer within 7 ms")]);
+}
+
+#[tokio::test]
 async fn nobody_there_is_told_for_every_address() {
     let free = || -> SocketAddr { TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap() };
     let addresses = [free().to_string(), free().to_string()];
