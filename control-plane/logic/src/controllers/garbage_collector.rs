@@ -270,8 +270,10 @@ fn delete_first(world: &World, owner: &dyn Object, outcome: &mut Outcome) {
 
 /// Returns the state of an owner of `dependent`.
 fn state_of(reference: &OwnerReference, dependent: &dyn Object, world: &World) -> Owner {
-    let Some(kind) = world.kinds().by_api_version(&reference.api_version, &reference.kind) else {
-        let group = reference.api_version.split_once('/').map_or("", |(group, _)| group);
+    let (group, version) = reference.api_version.split_once('/').unwrap_or_default();
+    // A reference can outlive its version. Objects of an aggregated server are not known here.
+    let known = world.kinds().by_kind(group, &reference.kind);
+    let Some(kind) = known.filter(|_| world.kinds().aggregated_at(group, version).is_none()) else {
         let is_gone = world.kinds().is_gone(group, &reference.kind);
         return if is_gone { Owner::Gone } else { Owner::Solid };
     };

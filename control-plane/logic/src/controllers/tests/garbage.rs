@@ -123,6 +123,20 @@ fn only_dependents_whose_owners_are_known_to_be_gone_are_deleted() {
 }
 
 #[test]
+fn a_reference_outlives_its_version() {
+    let mut harness = Harness::with(vec![Box::new(GarbageCollector)], 2);
+    harness.create(mk_deployment("default", "web", 0));
+    let owner = metadata_of(harness.get::<Deployment>("default", "web")).uid.clone();
+    let old = reference("apps/v1beta2", "Deployment", "web", &owner);
+    harness.create(config("dependent", vec![old]));
+    harness.settle();
+    assert_eq!(names(&harness), ["dependent"]);
+    harness.delete::<Deployment>("default", "web", None);
+    harness.settle();
+    assert!(names(&harness).is_empty());
+}
+
+#[test]
 fn foreground_waits_for_the_whole_tree() {
     let mut harness = Harness::new(1, 3);
     harness.create(mk_deployment("default", "web", 2));
