@@ -889,6 +889,10 @@ pub const API_SERVERS_PERIOD: Duration = Duration::from_secs(1);
 /// Number of status calls in a row that a server must miss to leave the endpoints of `kubernetes`.
 pub const API_SERVER_MISSED_CALLS: u32 = 3;
 
+/// Number of these periods in a row without a forwarded heartbeat after which a leader hands over. With
+/// [`HEARTBEAT_FORWARD_PATIENCE`] before them, they end before a node counts as silent.
+pub const LEADER_ISOLATED_ROUNDS: u32 = 3;
+
 /// Maximum number of texts and messages in the lists of one gRPC message. Each needs two bytes on the wire, and about a hundred in
 /// memory. The usage of [`USAGE_REPORT_PODS_MAX`] pods with 20 containers each fits.
 pub const MESSAGE_ITEMS_MAX: usize = 100_000;

@@ -12,6 +12,7 @@ mod default_roles;
 mod establishing;
 mod events;
 mod held_writes;
+mod isolation;
 mod listening;
 mod metrics;
 mod scheduler;

@@ -1,4 +1,5 @@
-//! Keeps the services that every cluster has, and lists the API servers that answer as endpoints of `kubernetes`.
+//! Keeps the services that every cluster has, and lists the API servers that answer as endpoints of `kubernetes`. Hands the
+//! leadership over if their answers show that they cannot reach this server.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,12 +8,13 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::future::join_all;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use trireme_logic::network::{settings::NetworkSettings, well_known};
-use trireme_proto::v1::ServerStatusRequest;
+use trireme_proto::v1::{ServerStatusRequest, ServerStatusResponse};
+use trireme_store::Member;
 
-use super::{LoopContext, writes::carry_out};
+use super::{LoopContext, isolation::Isolation, writes::carry_out};
 use crate::{
     limits::{API_SERVER_MISSED_CALLS, API_SERVERS_PERIOD, SERVER_STATUS_TIMEOUT},
     peers::{ServerPeers, StatusSource},
@@ -59,9 +61,24 @@ pub(super) async fn run(context: Arc<LoopContext>) {
     let mut rounds = interval(API_SERVERS_PERIOD);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut missed = MissedCalls::default();
+    let mut isolation = Isolation::default();
     loop {
         rounds.tick().await;
-        let replies = call_all(&context.peers).await;
+        let statuses = call_others(&context.peers).await;
+        let voters = statuses.iter().filter(|(member, _)| member.voter);
+        let voters = voters.filter_map(|(_, status)| status.as_ref().filter(|status| status.quarantine.is_empty()));
+        let voters: Vec<&ServerStatusResponse> = voters.collect();
+        if let Some(successor) = isolation.record(&voters, context.heartbeats.merged_batches()) {
+            tracing::warn!(
+                successor,
+                "the other servers cannot reach this leader's API port; handing over. Check the firewall"
+            );
+            if let Err(error) = context.peers.hand_over(successor).await {
+                tracing::warn!(successor, %error, "cannot hand over the leadership");
+            }
+            continue;
+        }
+        let replies = replies(context.peers.own_address(), statuses);
         let listed = context.world.read(well_known::listed_servers);
         let servers = missed.record(&replies, &listed);
         let writes = context.world.read(|world| {
@@ -83,30 +100,30 @@ pub(super) async fn run(context: Arc<LoopContext>) {
     }
 }
 
-/// Asks the other servers for their status. This server counts as serving.
-async fn call_all(peers: &ServerPeers) -> Vec<(SocketAddr, Reply)> {
-    let mut asked: FuturesUnordered<_> = peers
-        .others()
-        .into_iter()
-        .map(|member| async move {
-            let asked = peers.status_of(&member, ServerStatusRequest::default());
-            let answer = timeout(SERVER_STATUS_TIMEOUT, asked).await;
-            let reply = match answer {
-                Ok(Ok(status)) if status.quarantine.is_empty() => Reply::Serving,
-                Ok(Ok(_)) => Reply::Quarantined,
-                _ => Reply::Missed,
-            };
-            (member.api_address, reply)
-        })
-        .collect();
-    let mut replies: Vec<(String, Reply)> = Vec::new();
-    replies.extend(peers.own_address().map(|address| (address, Reply::Serving)));
-    while let Some(reply) = asked.next().await {
-        replies.push(reply);
-    }
+/// Asks the other servers for their status.
+async fn call_others(peers: &ServerPeers) -> Vec<(Member, Option<ServerStatusResponse>)> {
+    let ask = |member: Member| async move {
+        let asked = peers.status_of(&member, ServerStatusRequest::default());
+        let status = timeout(SERVER_STATUS_TIMEOUT, asked).await.ok().and_then(Result::ok);
+        (member, status)
+    };
+    join_all(peers.others().into_iter().map(ask)).await
+}
+
+/// Returns the state of each server by its address. This server counts as serving.
+fn replies(own: Option<String>, statuses: Vec<(Member, Option<ServerStatusResponse>)>) -> Vec<(SocketAddr, Reply)> {
+    let others = statuses.into_iter().map(|(member, status)| {
+        let reply = match status {
+            Some(status) if status.quarantine.is_empty() => Reply::Serving,
+            Some(_) => Reply::Quarantined,
+            None => Reply::Missed,
+        };
+        (member.api_address, reply)
+    });
     // A server may be known by a host name, which slices cannot hold.
     let parsed = |(address, reply): (String, Reply)| Some((address.parse::<SocketAddr>().ok()?, reply));
-    replies.into_iter().filter_map(parsed).collect()
+    let own = own.map(|address| (address, Reply::Serving));
+    own.into_iter().chain(others).filter_map(parsed).collect()
 }
 
 #[cfg(test)]

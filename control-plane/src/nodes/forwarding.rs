@@ -23,7 +23,8 @@ pub(crate) async fn run(heartbeats: Arc<Heartbeats>, peers: Arc<ServerPeers>, co
         ticks.tick().await;
         let start = Instant::now();
         let batch = heartbeats.take_batch(start);
-        if batch.is_empty() {
+        // A follower sends empty batches, too. They show if the leader's API port is reachable.
+        if batch.is_empty() && peers.leads() {
             contact.set_lost(judge.is_lost(true, start, start));
             continue;
         }

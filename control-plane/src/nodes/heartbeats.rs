@@ -27,6 +27,7 @@ struct State {
     latest: BTreeMap<String, Record>,
     /// Local heartbeats that were not forwarded to the leader yet.
     to_forward: BTreeMap<String, Record>,
+    merged_batches: u64,
 }
 
 /// A received heartbeat.
@@ -73,6 +74,7 @@ impl Heartbeats {
     /// Records a batch from another server. Heartbeats older than the known ones are dropped.
     pub(crate) fn merge(&self, batch: Vec<NodeHeartbeat>, now: Instant) {
         let mut state = self.lock();
+        state.merged_batches += 1;
         for item in batch {
             let age = Duration::from_millis(u64::from(item.age_ms));
             // `None` if the time is before the start of this machine's clock.
@@ -85,6 +87,11 @@ impl Heartbeats {
                 state.latest.insert(item.node, Record::new(heartbeat, received_at));
             }
         }
+    }
+
+    /// Returns the number of batches that other servers have sent.
+    pub(crate) fn merged_batches(&self) -> u64 {
+        self.lock().merged_batches
     }
 
     /// Takes the heartbeats to forward to the leader.

@@ -24,6 +24,10 @@ impl LeaderContact {
         let _ = is_lost.wait_for(|is_lost| *is_lost).await;
     }
 
+    pub(crate) fn is_lost(&self) -> bool {
+        *self.is_lost.borrow()
+    }
+
     pub(crate) fn set_lost(&self, now_lost: bool) {
         // Each notification wakes the streams of all nodes.
         let replace = |is_lost: &mut bool| std::mem::replace(is_lost, now_lost) != now_lost;

@@ -65,6 +65,14 @@ impl ServerPeers {
         self.store.leader().map(|leader| leader.id)
     }
 
+    /// Makes another voter the leader.
+    ///
+    /// # Errors
+    /// The reason why it has not become the leader.
+    pub(crate) async fn hand_over(&self, successor: u64) -> Result<(), ApiError> {
+        Ok(self.store.transfer_leadership(successor).await?)
+    }
+
     /// Returns a client of the leader.
     fn leader_client(&self) -> Result<InternalClient, ApiError> {
         let leader = self.store.leader();

@@ -551,6 +551,7 @@ impl Server {
             store: self.store.clone(),
             world: self.world.clone(),
             heartbeats: self.heartbeats.clone(),
+            leader_contact: self.leader_contact.clone(),
             usage: self.usage.clone(),
             tunnel: self.tunnel.clone(),
             audit: self.audit.clone(),

@@ -40,6 +40,7 @@ pub(crate) fn local_status(status: StoreStatus, name: &str) -> ServerStatusRespo
         world_revision: 0,
         authority_step: 0,
         authority: String::new(),
+        misses_leader: false,
     }
 }
 

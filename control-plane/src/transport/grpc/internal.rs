@@ -22,7 +22,7 @@ use crate::{
         cluster::{audit, local_status},
     },
     limits::USAGE_BATCH_NODES,
-    nodes::{NodeTunnel, heartbeats::Heartbeats, usage::UsageReports},
+    nodes::{NodeTunnel, heartbeats::Heartbeats, leader_contact::LeaderContact, usage::UsageReports},
     registry::world_cache::WorldCache,
     status::ApiError,
 };
@@ -38,6 +38,8 @@ pub(crate) struct ServerInternalService {
     pub(crate) world: Arc<WorldCache>,
     /// Latest heartbeats.
     pub(crate) heartbeats: Arc<Heartbeats>,
+    /// State of the forwarding of heartbeats.
+    pub(crate) leader_contact: Arc<LeaderContact>,
     /// Latest resource usage.
     pub(crate) usage: Arc<UsageReports>,
     /// Reaches the pods of connected nodes.
@@ -132,6 +134,7 @@ impl ServerInternal for ServerInternalService {
         caller_of(&request)?;
         let mut status = local_status(self.store.status(), &self.name);
         status.world_revision = self.world.revision();
+        status.misses_leader = self.leader_contact.is_lost();
         (status.authority_step, status.authority) = self.certificates.authority_step();
         if request.get_ref().with_certificates {
             status.certificates = self.certificates.list();
