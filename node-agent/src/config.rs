@@ -80,6 +80,8 @@ pub struct AgentConfig {
     pub network_plugin: Option<NetworkPlugin>,
     /// Directory of network plugins, instead of `/opt/cni/bin`. The agent's own runtime with its own plugin uses neither.
     pub cni_bin_dir: Option<PathBuf>,
+    /// Addresses at which node ports answer, beside the primary ones. The machine need not have them at all times.
+    pub node_port_ips: Vec<IpAddr>,
     /// Path of packets between the pods of different nodes.
     pub tunnel: TunnelSettings,
     /// The node's pod addresses, if they are not to be chosen for it.
@@ -131,6 +133,7 @@ impl AgentConfig {
             credential_providers: None,
             network_plugin: None,
             cni_bin_dir: None,
+            node_port_ips: Vec::new(),
             tunnel: TunnelSettings::default(),
             pod_cidr: None,
             addresses: Vec::new(),

@@ -117,6 +117,9 @@ pub(crate) struct AgentArgs {
     /// Directory in which the runtime looks for network plugins; Debian's containerd service uses /usr/lib/cni (default: /opt/cni/bin)
     #[arg(long, value_name = "DIR")]
     cni_bin_dir: Option<PathBuf>,
+    /// Further addresses at which node ports answer, such as that of another interface or of keepalived
+    #[arg(long, value_name = "IP", value_delimiter = ',', value_parser = parse_node_port_ip)]
+    node_port_ip: Vec<IpAddr>,
     /// UDP port for packets between pods of nodes that are not on one link; the same on all nodes
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     vxlan_port: Option<u16>,
@@ -182,6 +185,13 @@ pub(crate) fn choose(kind: RuntimeKind, socket: Option<PathBuf>) -> RuntimeChoic
     }
 }
 
+fn parse_node_port_ip(text: &str) -> Result<IpAddr, String> {
+    match text.parse::<IpAddr>() {
+        Ok(address) if !address.is_loopback() && !address.is_unspecified() && !address.is_multicast() => Ok(address),
+        _ => Err("name single addresses that other machines can call, such as 192.168.1.10".to_owned()),
+    }
+}
+
 impl AgentArgs {
     /// Turns the flags into a configuration.
     pub(crate) fn config(self) -> Result<AgentConfig, Failure> {
@@ -205,6 +215,7 @@ impl AgentArgs {
         config.credential_providers = plugins.zip(self.image_credential_provider_bin_dir);
         config.network_plugin = self.cni.map(Cni::plugin);
         config.cni_bin_dir = self.cni_bin_dir;
+        config.node_port_ips = self.node_port_ip;
         config.tunnel.port = self.vxlan_port.unwrap_or(config.tunnel.port);
         config.tunnel.always = self.vxlan_always;
         if let Some(cidr) = &self.pod_cidr {

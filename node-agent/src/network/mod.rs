@@ -67,6 +67,7 @@ pub(crate) fn start(
     let told = has_pod_network.then(|| events.clone());
     tasks.spawn(service_proxy::run(
         node,
+        config.node_port_ips.clone(),
         network.clone(),
         file,
         told,

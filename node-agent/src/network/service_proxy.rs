@@ -29,6 +29,7 @@ use crate::usage::operations::OperationCounts;
 /// queries for each other.
 pub(super) async fn run(
     node: String,
+    node_port_ips: Vec<IpAddr>,
     network: SharedNetwork,
     file: PathBuf,
     events: Option<EventRecorder>,
@@ -54,7 +55,15 @@ pub(super) async fn run(
         tokio::time::sleep(limits::NETWORK_RETRY_DELAY).await;
     };
     loop {
-        let Err(error) = serve((&node, &table), &network, events.as_ref(), tunnel_port, &counts).await;
+        let Err(error) = serve(
+            (&node, &table),
+            &node_port_ips,
+            &network,
+            events.as_ref(),
+            tunnel_port,
+            &counts,
+        )
+        .await;
         counts.services_failed();
         failures.tell(&error);
         if error.is_permanent() {
@@ -72,6 +81,7 @@ struct Proxy {
 
 async fn serve(
     (node, table): (&str, &str),
+    node_port_ips: &[IpAddr],
     network: &SharedNetwork,
     events: Option<&EventRecorder>,
     tunnel_port: Option<u16>,
@@ -79,7 +89,9 @@ async fn serve(
 ) -> Result<Infallible, KernelError> {
     let mut kernel = Kernel::open()?;
     let mut monitor = Monitor::open([kernel.port()], [table.to_owned()])?;
-    let mut plan = ServicePlan::new(node, table).move_dns(*super::dns::IS_MOVED);
+    let mut plan = ServicePlan::new(node, table)
+        .with_node_port_ips(node_port_ips)
+        .move_dns(*super::dns::IS_MOVED);
     if let Some(port) = tunnel_port {
         let finds_listeners = kernel.takes(&listener_probe());
         if !finds_listeners {

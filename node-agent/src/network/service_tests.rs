@@ -78,6 +78,7 @@ fn a_node_serves_services_and_isolates_pods() {
     let runtime = lab.runtime();
     runtime.spawn(service_proxy::run(
         "here".into(),
+        Vec::new(),
         proxied,
         UNNOTED.into(),
         None,
@@ -123,6 +124,35 @@ fn a_node_serves_services_and_isolates_pods() {
     runtime.shutdown_background();
 }
 
+#[test]
+fn node_ports_answer_at_an_address_that_the_machine_gets_later() {
+    const FLOATING: &str = "10.77.0.50";
+    let Some(lab) = Lab::new() else { return };
+    let (network, runtime) = (SharedNetwork::default(), lab.runtime());
+    runtime.spawn(service_proxy::run(
+        "here".into(),
+        vec![address(FLOATING)],
+        network.clone(),
+        UNNOTED.into(),
+        None,
+        None,
+        OperationCounts::default(),
+    ));
+    network.receive(message(cases::state([cases::service([cases::endpoint(B)])])));
+    let call = |to: &str| Call {
+        from: OUTSIDE,
+        to: SocketAddr::new(address(to), cases::NODE_PORT),
+        protocol: Protocol::Tcp,
+    };
+    let is_served = |reply: &Reply| matches!(reply, Reply::From(pod, _) if *pod == address(B));
+    await_reply_like(&lab, call(NODE), is_served);
+    lab.node.command(&format!("ip address add {FLOATING}/32 dev lo"));
+    await_reply_like(&lab, call(FLOATING), is_served);
+    lab.node.command("ip address add 10.77.0.51/32 dev lo");
+    assert_eq!(lab.call(&[call("10.77.0.51")]), [Reply::Refused]);
+    runtime.shutdown_background();
+}
+
 /// A new policy ends the connections that it forbids. Those of the node with its pods go on, and those that it allows.
 #[test]
 fn a_policy_ends_what_it_forbids_and_nothing_else() {
@@ -134,6 +164,7 @@ fn a_policy_ends_what_it_forbids_and_nothing_else() {
     let runtime = lab.runtime();
     runtime.spawn(service_proxy::run(
         "here".into(),
+        Vec::new(),
         network.clone(),
         UNNOTED.into(),
         None,
@@ -249,6 +280,7 @@ fn udp_senders_follow_a_service() {
     let runtime = lab.runtime();
     runtime.spawn(service_proxy::run(
         "here".into(),
+        Vec::new(),
         network.clone(),
         UNNOTED.into(),
         None,
@@ -306,6 +338,7 @@ fn connections_outlive_the_agent() {
         let (network, runtime) = (SharedNetwork::default(), lab.runtime());
         runtime.spawn(service_proxy::run(
             "here".into(),
+            Vec::new(),
             network.clone(),
             UNNOTED.into(),
             None,
@@ -353,6 +386,7 @@ fn a_node_resets_connections_only_to_pods_that_it_has_lost() {
     let (network, runtime) = (SharedNetwork::default(), lab.runtime());
     runtime.spawn(service_proxy::run(
         "here".into(),
+        Vec::new(),
         network.clone(),
         UNNOTED.into(),
         None,
@@ -380,6 +414,7 @@ fn a_segment_outside_of_the_window_resets_nothing() {
     let (network, runtime) = (SharedNetwork::default(), lab.runtime());
     runtime.spawn(service_proxy::run(
         "here".into(),
+        Vec::new(),
         network.clone(),
         UNNOTED.into(),
         Some(EventRecorder::default()),
@@ -447,6 +482,7 @@ fn pods_reach_servers_at_loopback_addresses() {
     let runtime = lab.runtime();
     runtime.spawn(service_proxy::run(
         "here".into(),
+        Vec::new(),
         network.clone(),
         UNNOTED.into(),
         None,
@@ -477,6 +513,7 @@ fn a_node_answers_for_the_addresses_that_it_announces() {
     let runtime = lab.runtime();
     runtime.spawn(service_proxy::run(
         "here".into(),
+        Vec::new(),
         network.clone(),
         UNNOTED.into(),
         None,

@@ -167,6 +167,12 @@ impl ServicePlan {
         Self { moves_dns, ..self }
     }
 
+    /// Lets node ports answer at these addresses, too.
+    pub(crate) fn with_node_port_ips(mut self, addresses: &[IpAddr]) -> Self {
+        self.local.node_port_ips = addresses.iter().copied().collect();
+        self
+    }
+
     /// Keeps everything but nodes away from the tunnel at this UDP port.
     pub(crate) fn guard_tunnel(mut self, port: u16) -> Self {
         self.tunnel_port = Some(port);
@@ -209,7 +215,14 @@ impl ServicePlan {
             .keys
             .iter()
             .any(|key| matches!(key, Key::Settings | Key::Node(_)))
-            && (self.settings != state.settings || self.local != LocalNodes::find(&state.nodes, &self.node, machine))
+            && (self.settings != state.settings || self.local != self.find_local(state, machine))
+    }
+
+    fn find_local(&self, state: &NetworkState, machine: &BTreeSet<IpAddr>) -> LocalNodes {
+        LocalNodes {
+            node_port_ips: self.local.node_port_ips.clone(),
+            ..LocalNodes::find(&state.nodes, &self.node, machine)
+        }
     }
 
     /// Brings the plan to a newer state. `machine` holds the addresses of this machine.
@@ -217,7 +230,7 @@ impl ServicePlan {
         let concerns_all = |key: &Key| matches!(key, Key::Settings | Key::Node(_));
         let mut is_complete = changes.all;
         if changes.all || changes.keys.iter().any(concerns_all) {
-            let local = LocalNodes::find(&state.nodes, &self.node, machine);
+            let local = self.find_local(state, machine);
             if self.local != local || self.settings != state.settings {
                 (self.local, self.settings) = (local, state.settings.clone());
                 is_complete = true;

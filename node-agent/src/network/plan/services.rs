@@ -76,6 +76,8 @@ pub(crate) struct LocalNodes {
     pub(crate) zones: BTreeSet<String>,
     /// The nodes' primary addresses, at which node ports answer.
     pub(crate) addresses: BTreeSet<IpAddr>,
+    /// Further addresses at which node ports answer.
+    pub(crate) node_port_ips: BTreeSet<IpAddr>,
     /// All addresses of the nodes, and the external ones of the agent's own node.
     pub(crate) all_addresses: BTreeSet<IpAddr>,
     /// TCP ports of the machine's own programs, which services leave alone.
@@ -304,12 +306,13 @@ fn fronts_of_port(
         };
         let is_free = |front: &Front| {
             let is_host_port = protocol == Protocol::Tcp && local.host_ports.contains(&front.port);
-            !is_host_port || !local.addresses.contains(&front.address)
+            !is_host_port || !(local.addresses.contains(&front.address) || local.node_port_ips.contains(&front.address))
         };
         let cluster_ips = of_family(&service.cluster_ips);
         // Node ports exist in the service's families only.
         if node_port != 0 && !cluster_ips.is_empty() {
-            let addresses = local.addresses.iter().filter(|address| address.is_ipv4() == is_ipv4);
+            let addresses = local.addresses.union(&local.node_port_ips);
+            let addresses = addresses.filter(|address| address.is_ipv4() == is_ipv4);
             let of_nodes = addresses.map(|address| front(*address, node_port)).filter(is_free);
             fronts.extend(of_nodes.map(|front| (front, target(true, &[]))));
         }
