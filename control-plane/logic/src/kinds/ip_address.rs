@@ -22,7 +22,7 @@ impl Kind for IpAddress {
         kind: "IPAddress",
         plural: "ipaddresses",
         singular: "ipaddress",
-        short_names: &[],
+        short_names: &["ip"],
         categories: &[],
         namespaced: false,
         subresources: &[],
