@@ -1,4 +1,4 @@
-//! Charges the memory that an HTTP/2 connection holds to its caller (invariant I9).
+//! Charges the memory that a connection holds to its caller (invariant I9).
 
 use std::sync::Arc;
 

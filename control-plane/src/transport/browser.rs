@@ -56,9 +56,9 @@ pub(super) fn require_own_origin(uri: &Uri, headers: &HeaderMap) -> Result<(), A
     }
     match text(headers, FETCH_DEST).as_str() {
         "" | "empty" | "document" | "websocket" => Ok(()),
-        other => Err(ApiError::forbidden(format!(
-            "a page may not load this path as {other:?}; use `trireme port-forward` for the pages of pods"
-        ))),
+        _ => Err(ApiError::forbidden(
+            "a page may not embed this path; use `trireme port-forward` for the pages of pods",
+        )),
     }
 }
 

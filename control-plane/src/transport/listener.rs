@@ -521,8 +521,7 @@ async fn serve_requests(
             .map(|allowance| CountedHead::new(&mut head, &queue, allowance));
         let mut body = Paced::new(body, &head, budgets.clone(), bounds.message);
         let receipt = (!is_trusted).then(|| body.receipt(&head));
-        // HTTP/1.1 has one response at a time.
-        let unsent = unsent.clone().filter(|_| head.version == Version::HTTP_2);
+        let (unsent, version) = (unsent.clone(), head.version);
         let is_paced = role == Role::Node && PACED_BY_USERS.contains(&head.uri.path());
         let backlog = if is_paced { &paced_backlog } else { &backlog };
         let backlog = backlog.clone().filter(|_| head.version == Version::HTTP_2);
@@ -550,7 +549,7 @@ async fn serve_requests(
             };
             drop(receipt);
             let answer = match unsent {
-                Some(unsent) => answer.map(|answer| unsent.count(answer, sender.as_ref())),
+                Some(unsent) => answer.map(|answer| unsent.count(answer, version, sender.as_ref())),
                 None => answer,
             };
             answer.map(|answer| answer.map(|body| HeldBody::new(body, open)))

@@ -1,7 +1,8 @@
-//! Counts the responses that wait in an HTTP/2 connection for their client (invariant I9).
+//! Counts the responses that wait in a connection for their client (invariant I9).
 //!
-//! A client that keeps its windows closed can make each stream hold a response. Large responses have reservations of their own, but
-//! many small ones would fill the memory, too. HTTP/2 drops a body before it has sent the data, so the data itself holds the slot.
+//! A client that keeps its windows closed can make each stream hold a response. Large results have reservations of their own, but
+//! errors and many small responses would fill the memory, too. HTTP/2 drops a body before it has sent the data, so the data itself
+//! holds the slot.
 
 use std::{
     pin::Pin,
@@ -11,7 +12,7 @@ use std::{
 
 use axum::body::Body;
 use bytes::Bytes;
-use http::{HeaderValue, Response};
+use http::{HeaderValue, Response, Version};
 use hyper::body::{Body as _, Frame, SizeHint};
 
 use super::{allowance::Allowance, body::BodySender};
@@ -35,13 +36,36 @@ impl UnsentResponses {
     }
 
     /// Counts a response. Closes the connection if the caller has too many, because a refusal would be one more.
-    pub(super) fn count(self, response: Response<Body>, sender: Option<&BodySender>) -> Response<Body> {
-        let of_caller = || self.allowance.take(limits::UNSENT_RESPONSE_BYTES, sender);
-        match self.own.slot().or_else(of_caller) {
+    pub(super) fn count(
+        self,
+        response: Response<Body>,
+        version: Version,
+        sender: Option<&BodySender>,
+    ) -> Response<Body> {
+        let of_caller = |bytes| self.allowance.take(bytes, sender);
+        let slot = match unreserved_bytes(&response) {
+            bytes if bytes > limits::UNSENT_RESPONSE_BYTES => of_caller(bytes),
+            // HTTP/1.1 has one response at a time.
+            _ if version != Version::HTTP_2 => None,
+            _ => self.own.slot().or_else(|| of_caller(limits::UNSENT_RESPONSE_BYTES)),
+        };
+        match slot {
             Some(slot) => held_until_sent(response, slot),
             None => response,
         }
     }
+}
+
+/// Returns the size of the parts that no handler reserves: the body of an error, and the headers, in which gRPC has its errors.
+fn unreserved_bytes(response: &Response<Body>) -> usize {
+    let is_error = response.status().is_client_error() || response.status().is_server_error();
+    let body = if is_error {
+        response.body().size_hint().lower()
+    } else {
+        0
+    };
+    let headers: usize = response.headers().values().map(HeaderValue::len).sum();
+    headers.saturating_add(usize::try_from(body).unwrap_or(usize::MAX))
 }
 
 /// Keeps `slot` until the response is sent, or until its body waits for more data. A stream has limits of its own.
@@ -117,11 +141,40 @@ mod tests {
         let stalled = CancellationToken::new();
         let caller = Budget::new(limits::UNSENT_RESPONSE_BYTES);
         let connection = UnsentResponses::new(Allowance::new(Some(caller), stalled.clone()));
-        let respond = |_| connection.clone().count(Response::new(Body::from("ok")), None);
+        let respond = |_| {
+            connection
+                .clone()
+                .count(Response::new(Body::from("ok")), Version::HTTP_2, None)
+        };
         let _unsent: Vec<_> = (0..=limits::CONNECTION_UNSENT_RESPONSES).map(respond).collect();
         assert!(!stalled.is_cancelled());
         drop(respond(0));
         assert!(stalled.is_cancelled());
+    }
+
+    #[test]
+    fn a_large_error_counts_with_its_size() {
+        const SIZE: usize = 8 * limits::UNSENT_RESPONSE_BYTES;
+        let of_rest: fn() -> _ = || Response::builder().status(422).body(Body::from(vec![b'x'; SIZE]));
+        let of_grpc: fn() -> _ = || {
+            Response::builder()
+                .header("grpc-message", "x".repeat(SIZE))
+                .body(Body::empty())
+        };
+        for (error, version) in [
+            (of_rest, Version::HTTP_11),
+            (of_rest, Version::HTTP_2),
+            (of_grpc, Version::HTTP_2),
+        ] {
+            let stalled = CancellationToken::new();
+            let connection = UnsentResponses::new(Allowance::new(Some(Budget::new(SIZE)), stalled.clone()));
+            let respond = || connection.clone().count(error().expect("a response"), version, None);
+            drop(respond());
+            let _unsent = respond();
+            assert!(!stalled.is_cancelled(), "{version:?}");
+            drop(respond());
+            assert!(stalled.is_cancelled(), "{version:?}");
+        }
     }
 
     #[tokio::test]

@@ -78,10 +78,15 @@ pub(super) fn of_metadata(meta: &ObjectMeta, now: Time) -> Option<Explanation> {
         }
     };
     let mut answer = Explanation::new(format!("is being deleted for {since}, held by {}", cause(first)));
-    answer.facts.extend(
-        more.iter()
-            .map(|finalizer| format!("also held by {}", cause(finalizer))),
-    );
+    let named = more.iter().take(EXPLAINED_NAMES_MAX);
+    answer
+        .facts
+        .extend(named.map(|finalizer| format!("also held by {}", cause(finalizer))));
+    if more.len() > EXPLAINED_NAMES_MAX {
+        answer
+            .facts
+            .push(format!("also held by {} more", more.len() - EXPLAINED_NAMES_MAX));
+    }
     let is_known = |finalizer: &String| KNOWN_FINALIZERS.iter().any(|(name, _)| name == finalizer);
     if let Some(foreign) = meta.finalizers.iter().find(|finalizer| !is_known(finalizer)) {
         answer.help = format!(

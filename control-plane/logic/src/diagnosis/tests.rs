@@ -343,6 +343,9 @@ fn deletions_name_who_holds_them() {
         "is being deleted for 10m, held by finalizer kubernetes.io/pvc-protection: a pod still uses the claim\n\
          also held by finalizer example.com/backup: the program that set it must remove it"
     );
+    let mut claim = claim;
+    claim.metadata.get_or_insert_default().finalizers = vec!["a/b".to_owned(); EXPLAINED_NAMES_MAX + 8];
+    assert!(told(&world, &claim).ends_with("must remove it\nalso held by 7 more"));
 
     let mut pod = ready(mk_pod("default", "web"), "10.1.0.2");
     let meta = pod.metadata.get_or_insert_default();

@@ -6,7 +6,7 @@ use std::{
 };
 
 use axum::{
-    body::Body,
+    body::{Body, HttpBody as _},
     extract::{Request, State},
     response::{IntoResponse, Response},
 };
@@ -16,7 +16,9 @@ use futures::{
     stream::{self, BoxStream},
 };
 use http::{HeaderValue, header, request::Parts};
+use serde_json::Value;
 use trireme_proto::v1::ResourceRef;
+use trireme_store::flow_control::attach_reservation_http;
 
 use super::{json_response, query_of};
 use crate::{
@@ -43,7 +45,7 @@ pub(super) async fn why(State(page): State<Arc<PageService>>, request: Request) 
         page.why(viewer, &permit).await
     };
     let answer = answer.await;
-    json_response(&parts, answer)
+    reserved_response(&page, &parts, answer)
 }
 
 pub(super) async fn connection(State(page): State<Arc<PageService>>, request: Request) -> Response {
@@ -56,7 +58,25 @@ pub(super) async fn connection(State(page): State<Arc<PageService>>, request: Re
         page.connection(viewer, ConnectionQuery { pod, target }).await
     };
     let answer = answer.await;
-    json_response(&parts, answer)
+    reserved_response(&page, &parts, answer)
+}
+
+/// Returns a response whose memory is reserved until the client has read it.
+fn reserved_response(page: &PageService, parts: &Parts, answer: Result<Value, ApiError>) -> Response {
+    let reserve = |value| {
+        let mut response = json_response(parts, Ok(value));
+        let bytes = usize::try_from(response.body().size_hint().lower()).unwrap_or(usize::MAX);
+        if let Some(room) = page
+            .registry()
+            .room_of_caller(Identity::of(&parts.extensions)?, bytes)?
+        {
+            attach_reservation_http(&mut response, room);
+        }
+        Ok(response)
+    };
+    answer
+        .and_then(reserve)
+        .unwrap_or_else(|error| json_response(parts, Err(error)))
 }
 
 fn viewer_of(parts: &Parts) -> Result<Viewer, ApiError> {
