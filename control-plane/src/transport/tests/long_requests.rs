@@ -37,8 +37,12 @@ async fn unbind_ann(server: &TestServer) {
 
 /// Sends a request of `ann` about the pod, and checks the code. Returns the connection after the response's headers.
 async fn open(server: &TestServer, target: &str, headers: &str, code: u16) -> TlsStream<TcpStream> {
+    open_path(server, &format!("{POD}{target}"), headers, code).await
+}
+
+async fn open_path(server: &TestServer, target: &str, headers: &str, code: u16) -> TlsStream<TcpStream> {
     let mut stream = connect(server, Some(&ann())).await;
-    let request = format!("GET {POD}{target} HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n");
+    let request = format!("GET {target} HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).await.expect("sent");
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
@@ -106,6 +110,26 @@ async fn streams_end_with_their_permission() {
     }
     let frames = timeout(PATIENCE, frames.collect::<Vec<_>>()).await.expect("an end");
     assert!(format!("{frames:?}").contains("forbidden"), "{frames:?}");
+}
+
+#[tokio::test]
+async fn a_log_through_the_node_ends_with_its_permission() {
+    const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+    let server = cluster().await;
+    let spec = json!({"nodeName": "n1", "containers": [{"name": ENDLESS, "image": "web:1"}]});
+    let pod = json!({"metadata": {"name": "busy"}, "spec": spec});
+    as_admin(&server, "POST /api/v1/namespaces/shop/pods", &pod).await;
+    as_admin(&server, "POST /api/v1/nodes", &json!({"metadata": {"name": "n1"}})).await;
+    let rule = json!({"apiGroups": [""], "resources": ["nodes/proxy"], "verbs": ["get"]});
+    let role = json!({"metadata": {"name": "logs"}, "rules": [rule]});
+    as_admin(&server, &format!("POST {RBAC}/clusterroles"), &role).await;
+    let binding = json!({"metadata": {"name": "logs"}, "roleRef": {"kind": "ClusterRole", "name": "logs"},
+        "subjects": [{"kind": "User", "name": "ann"}]});
+    as_admin(&server, &format!("POST {RBAC}/clusterrolebindings"), &binding).await;
+    let path = format!("/api/v1/nodes/n1/proxy/containerLogs/shop/busy/{ENDLESS}?follow=1");
+    let mut connection = open_path(&server, &path, "", 200).await;
+    as_admin(&server, &format!("DELETE {RBAC}/clusterrolebindings/logs"), &json!({})).await;
+    assert!(timeout(PATIENCE, connection.read_to_end(&mut Vec::new())).await.is_ok());
 }
 
 #[tokio::test]

@@ -56,10 +56,11 @@ impl RestService {
         if path.rest.is_empty() && !is_upgrade && matches!(parts.method, Method::GET | Method::HEAD) {
             return redirect(parts);
         }
+        let end = permit.end(self.environment().now());
         if let ProxyTarget::Agent(node) = &target
             && let Some(answer) = self.document_of_node(node, parts, path.rest).await
         {
-            return answer;
+            return Ok(answer?.map(|body| until(body, &end)));
         }
         let links = Links {
             prefix: path.prefix.to_owned(),
@@ -70,7 +71,6 @@ impl RestService {
         };
         let connection = target.connect(&*self.nodes, self.environment()).await?;
         let rest = if path.rest.is_empty() { "/" } else { path.rest };
-        let end = permit.end(self.environment().now());
         let request = passed_on(parts, rest, until(std::mem::take(body), &end))?;
         let mut response = exchange(connection, request).await.map_err(unreachable)?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
