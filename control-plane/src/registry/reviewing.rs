@@ -40,11 +40,12 @@ use crate::{
 };
 
 /// Kinds that the leader's loops make from the templates of users, by group and plural.
-const FROM_TEMPLATES: [(&str, &str); 4] = [
+const FROM_TEMPLATES: [(&str, &str); 5] = [
     ("", "pods"),
     ("", "persistentvolumeclaims"),
     ("apps", "replicasets"),
     ("batch", "jobs"),
+    ("resource.k8s.io", "resourceclaims"),
 ];
 
 impl Registry {

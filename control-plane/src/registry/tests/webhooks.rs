@@ -6,6 +6,7 @@ use trireme_proto::api::{
     admissionregistration::v1::ValidatingWebhookConfiguration,
     coordination::v1::Lease,
     core::v1::{Node, Secret},
+    resource::v1::ResourceClaim,
 };
 
 use super::*;
@@ -66,6 +67,11 @@ async fn the_house_goes_on_with_a_dead_webhook() {
     assert_eq!(error.reason(), Reason::WebhookFailed);
     let words = "Internal error occurred: failed calling webhook \"dead.example.com\": failed to call webhook: Post";
     assert!(error.message().starts_with(words), "{error}");
+    let claim = ResourceClaim {
+        metadata: mk_meta("gpu"),
+        ..ResourceClaim::default()
+    };
+    assert!(harness.registry.waits_for_webhooks(&claim));
 }
 
 #[tokio::test]
