@@ -27,7 +27,7 @@ use trireme_proto::api::{
     admissionregistration::v1::MatchResources, authentication::v1::UserInfo, autoscaling::v1::Scale,
 };
 
-use super::{Registry, admission_rules::Rules, scale::scale_of};
+use super::{Registry, admission_rules::Rules, scale::writable_scale_of};
 use crate::{
     admission::{Decoded, Validation, ops_of},
     auth::{Permit, Subresource},
@@ -280,7 +280,7 @@ impl Reviewer<'_> {
     async fn json_of(&self, position: usize, object: &dyn Object) -> Result<Value, ApiError> {
         let no_json = |error| ApiError::internal("an object has no JSON").context(error);
         if self.part == Subresource::Scale {
-            return serde_json::to_value(scale_of(object)?).map_err(no_json);
+            return serde_json::to_value(writable_scale_of(object)?).map_err(no_json);
         }
         let ops = self.versions[position];
         let converted = self.registry.in_version(ops, object).await?;

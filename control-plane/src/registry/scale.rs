@@ -76,7 +76,7 @@ impl Registry {
         let attempts = Attempts::of_patch(dry_run);
         let changed = self
             .change(permit, ops, key, attempts, |current| {
-                let before = scale_of(&**current.object()?)?;
+                let before = writable_scale_of(&**current.object()?)?;
                 let scale = patched(&before, patch_type, patch)?;
                 scaled(permit, current, &scale, self.environment.now())
             })
@@ -91,9 +91,15 @@ pub(super) fn answer(changed: Changed) -> Result<(Scale, Stored), ApiError> {
 
 fn patched(before: &Scale, patch_type: PatchType, patch: &[u8]) -> Result<Scale, ApiError> {
     let broken = |error| ApiError::internal("the scale has no JSON").context(error);
+    let had_replicas = before.spec.is_some();
     let before: Value = serde_json::to_value(before).map_err(broken)?;
     let after =
         patch::apply(None, patch_type, &before, patch).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    if !had_replicas && after.pointer("/spec/replicas").is_none() {
+        return Err(ApiError::bad_request(
+            "the object has no replicas yet; set spec.replicas",
+        ));
+    }
     serde_json::from_value(after)
         .map_err(|error| ApiError::bad_request(format!("the patched body is not a Scale: {error}")))
 }
@@ -127,6 +133,19 @@ fn scaled(permit: &Permit, current: &Stored, scale: &Scale, now: Time) -> Result
 /// Returns the path of the desired replicas, if it depends on the kind.
 pub(super) fn replicas_path(info: &KindInfo) -> Option<&'static str> {
     custom_kind(info).and_then(CustomKind::replicas_path)
+}
+
+/// Returns the scale with which a write starts. It has no `spec` for a custom object that has no replicas yet.
+pub(super) fn writable_scale_of(object: &dyn Object) -> Result<Scale, ApiError> {
+    if object.scale().is_some() {
+        return scale_of(object);
+    }
+    let mut filled = object.clone_object();
+    filled.set_replicas(0);
+    Ok(Scale {
+        spec: None,
+        ..scale_of(&*filled)?
+    })
 }
 
 pub(super) fn scale_of(object: &dyn Object) -> Result<Scale, ApiError> {

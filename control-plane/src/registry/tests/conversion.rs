@@ -1,4 +1,4 @@
-//! Tests that the leader's loops do not wait for the webhook that converts custom objects.
+//! Tests that the leader's loops do not wait for the webhook that converts custom objects, and the scale of such objects.
 
 use serde_json::{Value, json};
 use trireme_logic::{
@@ -63,4 +63,25 @@ async fn loops_change_and_delete_objects_in_the_version_in_which_they_are_stored
         .delete(&system(), newer, &in_default("a"), &DeleteOptions::default())
         .await;
     assert!(deleted.expect("deleted").gone);
+}
+
+#[tokio::test]
+async fn a_custom_object_without_replicas_can_be_scaled() {
+    let harness = Harness::new().await;
+    let spec = json!({"type": "object", "properties": {"size": {"type": "integer"}}});
+    let version = json!({"name": "v1", "served": true, "storage": true,
+        "subresources": {"scale": {"specReplicasPath": ".spec.size", "statusReplicasPath": ".status.size"}},
+        "schema": {"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}}});
+    let changes = json!({"spec": {"versions": [version]}});
+    let kind = requested(&custom_definition("pools.example.com", "Pool", &changes)).stored();
+    let pool = kind.from_json_value(json!({"metadata": {"name": "a", "namespace": "default", "uid": "7"}}));
+    put(&harness, kind.info(), "a", pool.expect("an object").to_protobuf()).await;
+    let (permit, key) = (system(), in_default("a"));
+    for (patch, expected) in [("{}", None), (r#"{"spec":{"replicas":3}}"#, Some(3))] {
+        let patch = (trireme_logic::patch::PatchType::Merge, &bytes::Bytes::from(patch));
+        let scaled = harness.registry.patch_scale(&permit, kind, &key, patch, false).await;
+        let replicas = scaled.ok().and_then(|(scale, _)| scale.spec).map(|spec| spec.replicas);
+        assert_eq!(replicas, expected);
+    }
+    assert_eq!(read(&harness, kind).await.expect("stored")["spec"]["size"], 3);
 }
