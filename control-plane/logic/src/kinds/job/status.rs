@@ -34,7 +34,9 @@ pub(super) fn validate(job: &Job, old: &Job, errors: &mut FieldErrors) {
         }
         kept_conditions(job, old, errors);
         kept_counts(&spec, &status, &before, errors);
-        kept_times(&spec, &status, &before, errors);
+        // A controller that resumes a job sets a new start time.
+        let is_resumed = has_condition(old, "Suspended") && !has_condition(job, "Suspended");
+        kept_times(spec.suspend == Some(true) || is_resumed, &status, &before, errors);
     });
 }
 
@@ -236,7 +238,7 @@ fn kept_counts(spec: &JobSpec, status: &JobStatus, before: &JobStatus, errors: &
     }
 }
 
-fn kept_times(spec: &JobSpec, status: &JobStatus, before: &JobStatus, errors: &mut FieldErrors) {
+fn kept_times(may_restart: bool, status: &JobStatus, before: &JobStatus, errors: &mut FieldErrors) {
     if let (Some(new), Some(old)) = (&status.completion_time, &before.completion_time)
         && new != old
     {
@@ -244,7 +246,7 @@ fn kept_times(spec: &JobSpec, status: &JobStatus, before: &JobStatus, errors: &m
             errors.invalid(AsJson(new), "completionTime cannot be mutated");
         });
     }
-    if before.start_time.is_some() && before.start_time != status.start_time && spec.suspend != Some(true) {
+    if before.start_time.is_some() && before.start_time != status.start_time && !may_restart {
         errors.field("startTime", |errors| {
             errors.required("startTime cannot be removed for unsuspended job");
         });

@@ -625,6 +625,12 @@ fn job_status() {
         status.startTime: Required value: startTime cannot be removed for unsuspended job
     "#]],
     );
+    check_status(
+        "Job",
+        &json!({"startTime": time, "conditions": holds(&["Suspended"])}),
+        &json!({"startTime": "2026-01-02T03:04:06Z", "conditions": [{"type": "Suspended", "status": "False"}]}),
+        &expect![""],
+    );
     let mut later = complete.clone();
     later["completionTime"] = json!("2026-01-02T03:04:06Z");
     check_status(
