@@ -6,11 +6,15 @@
 //! get theirs from it.
 //!
 //! A node on which a program of its own listens on a port of the service, such as 22, takes no part. Events tell of it, also
-//! for node ports. The same holds for the host port of another namespace's pod.
+//! for node ports. The same holds for the host port of another namespace's pod. A port that a pod of the service's namespace declares
+//! in the host's network is no conflict.
 //!
 //! A port of the nodes belongs to one service; another load balancer that wants it gets no address.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use trireme_proto::api::{
     core::v1::{ConfigMap, LoadBalancerIngress, LoadBalancerStatus, Node, Pod, PortStatus, Service, ServicePort},
@@ -122,6 +126,7 @@ impl Controller for LoadBalancerController {
                         message,
                     ));
                 }
+                events.extend(unmet_wish(service, &chosen));
                 chosen.iter().map(ToString::to_string).collect()
             }
             None => match rival(world, service) {
@@ -178,6 +183,18 @@ impl Controller for LoadBalancerController {
             ..Outcome::default()
         }
     }
+}
+
+/// Returns an event if the service has not got its `loadBalancerIP` from the pool.
+fn unmet_wish(service: &Service, chosen: &[IpAddr]) -> Option<EventRecord> {
+    let wish: IpAddr = service.spec.as_ref()?.load_balancer_ip.parse().ok()?;
+    (!chosen.contains(&wish)).then(|| {
+        let message = format!(
+            "the loadBalancerIP {wish} is taken, or not in the pool {NAMESPACE}/{POOL_NAME}; services cannot share an address, so \
+             put all its ports into one service"
+        );
+        EventRecord::about(service, EventType::Warning, "AddressUnavailable", message)
+    })
 }
 
 fn has_class(service: &Service) -> bool {
@@ -290,9 +307,13 @@ fn host_port_numbers(pod: &Pod) -> BTreeSet<u16> {
     ports.filter_map(|held| u16::try_from(held.port).ok()).collect()
 }
 
-/// Returns those of a load balancer's ports that pods of other namespaces have on a node. Services come first in the kernel, so
-/// it would take their connections.
-fn ports_of_pods<'a>(world: &World, node: &Node, service: &Service, ports: &BTreeSet<Port<'a>>) -> BTreeSet<Port<'a>> {
+/// Returns those of `ports` that the chosen pods have on a node.
+fn ports_of_pods<'a>(
+    world: &World,
+    node: &Node,
+    ports: &BTreeSet<Port<'a>>,
+    is_chosen: impl Fn(&Pod) -> bool,
+) -> BTreeSet<Port<'a>> {
     let name = metadata_of(node).name.as_str();
     let wanted = |held: &HostPort| {
         let number = u16::try_from(held.port).ok()?;
@@ -307,7 +328,7 @@ fn ports_of_pods<'a>(world: &World, node: &Node, service: &Service, ports: &BTre
     }
     let mut taken = BTreeSet::new();
     for pod in world.pods_on_node(name) {
-        if metadata_of(pod).namespace != metadata_of(service).namespace && !pods::is_finished(pod) {
+        if is_chosen(pod) && !pods::is_finished(pod) {
             taken.extend(HostPort::all_of(pod).iter().filter_map(wanted));
         }
     }
@@ -338,9 +359,13 @@ fn taken_ports<'a>(
 /// Finds the nodes on which a program, or a pod of another namespace, has a port of the load balancer.
 fn taken_balanced_ports<'a>(world: &'a World, service: &'a Service) -> TakenPorts<'a> {
     let ports = balanced_ports(service);
+    let is_own = |pod: &Pod| metadata_of(pod).namespace == metadata_of(service).namespace;
     taken_ports(world, &ports, |node| {
-        let mut held = ports_of_node(node);
-        held.extend(ports_of_pods(world, node, service, &ports));
+        // The node takes a pod in its network for one of its programs.
+        let of_own_pods = ports_of_pods(world, node, &ports, |pod| is_own(pod) && pods::spec(pod).host_network);
+        let mut held = &ports_of_node(node) - &of_own_pods;
+        // Services come first in the kernel, so the load balancer would take the connections of these pods.
+        held.extend(ports_of_pods(world, node, &ports, |pod| !is_own(pod)));
         held
     })
 }
@@ -560,6 +585,24 @@ mod tests {
         assert_eq!(given(&world).unwrap(), ["10.0.0.1"]);
     }
 
+    #[test]
+    fn an_address_that_the_pool_cannot_give_is_reported() {
+        let mut world = World::new();
+        let pool = json!({"metadata": {"namespace": NAMESPACE, "name": POOL_NAME}, "data": {"addresses": "192.0.2.7"}});
+        put::<ConfigMap>(&mut world, &pool);
+        let context = Context {
+            now: crate::testing::at(0),
+            seed: 1,
+        };
+        for (wish, events) in [("192.0.2.7", 0), ("192.0.2.8", 1)] {
+            let service = json!({"metadata": {"namespace": "shop", "name": "web"},
+                "spec": {"type": "LoadBalancer", "loadBalancerIP": wish}});
+            put::<Service>(&mut world, &service);
+            let outcome = LoadBalancerController.reconcile(&world, &ObjectKey::new("shop", "web"), &context);
+            assert_eq!(outcome.events.len(), events, "{wish}");
+        }
+    }
+
     /// Addresses of the services `a`, `b` and `c`, sorted.
     fn all_given(harness: &Harness) -> Vec<String> {
         let services = harness.list::<Service>().into_iter();
@@ -657,6 +700,28 @@ mod tests {
             );
         }
         assert_eq!(given(&world).unwrap(), ["10.0.0.2", "10.0.0.3"]);
+    }
+
+    #[test]
+    fn its_own_pod_in_the_hosts_network_takes_no_port_from_a_service() {
+        let mut world = World::new();
+        put::<Service>(
+            &mut world,
+            &json!({"metadata": {"namespace": "shop", "name": "web"},
+            "spec": {"type": "LoadBalancer", "ports": [{"port": 8123}]}}),
+        );
+        for (name, namespace, host_network) in [("a", "shop", true), ("bb", "shop", false), ("ccc", "edge", true)] {
+            let mut listening = node(name, None, "True");
+            listening["metadata"]["annotations"] = json!({crate::node_registration::HOST_PORTS: "8123"});
+            put::<Node>(&mut world, &listening);
+            let container = json!({"name": "main", "ports": [{"containerPort": 8123, "hostPort": 8123}]});
+            put::<Pod>(
+                &mut world,
+                &json!({"metadata": {"namespace": namespace, "name": name},
+                "spec": {"nodeName": name, "hostNetwork": host_network, "containers": [container]}}),
+            );
+        }
+        assert_eq!(given(&world).unwrap(), ["10.0.0.1"]);
     }
 
     #[test]
