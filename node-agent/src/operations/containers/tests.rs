@@ -596,3 +596,16 @@ async fn only_the_agents_own_hosts_file_is_written() {
     assert_eq!(std::fs::read_to_string(of_host).unwrap(), "of the host");
     assert!(std::fs::read_to_string(own).unwrap().contains("localhost"));
 }
+
+#[tokio::test]
+async fn a_private_image_looks_like_a_missing_one() {
+    const IMAGE: &str = "shop/web:1";
+    let bench = bench(None, None);
+    // An unfinished pull with a Secret makes the image private.
+    bench.context.pulls.records.begin(IMAGE);
+    for image in [IMAGE, "shop/absent:1"] {
+        let ensured = bench.context.ensure_image(&bench.order, image, PullPolicy::Never);
+        let expected = format!("Container image {image:?} is not present with pull policy of Never");
+        assert_eq!(ensured.await.unwrap_err().message, expected);
+    }
+}

@@ -59,14 +59,8 @@ impl OperationContext {
                 return Ok(());
             }
             if policy == PullPolicy::Never {
-                let message = if found.is_some() {
-                    format!(
-                        "Container image {image:?} is present with pull policy of Never, but the pod has no credentials \
-                         with which it was pulled"
-                    )
-                } else {
-                    format!("Container image {image:?} is not present with pull policy of Never")
-                };
+                // One text for both cases: runtimes find images by the first digits of their ids, so two would reveal private ones.
+                let message = format!("Container image {image:?} is not present with pull policy of Never");
                 return Err(failure("ErrImageNeverPull", message));
             }
         }
