@@ -2,7 +2,7 @@
 
 use super::{OperationContext, Order, OrderFailure, failure};
 use crate::limits;
-use crate::paths::join_component;
+use crate::paths::{join_component, open_shared};
 use crate::pod::env::{Budget, ConfigProblem, Context, StartVariables};
 use crate::pod::env_file::EnvFiles;
 use crate::pod::resources::is_static;
@@ -12,6 +12,7 @@ use crate::runtime::ContainerConfig;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use std::fs::File;
 use std::io::{self, Read as _};
+use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use trireme_proto::api::core::v1::{Container, FileKeySelector, Pod};
 
@@ -102,12 +103,13 @@ fn read_all(volumes: &Path, wanted: Vec<FileKeySelector>) -> Result<EnvFiles, Co
 fn read_beneath(volume: &Path, path: &str) -> io::Result<String> {
     let directory = File::open(volume)?;
     let inside = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    // Without waiting, because a container can also have made a pipe.
-    let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK;
-    let file = File::from(rustix::fs::openat2(&directory, path, flags, Mode::empty(), inside)?);
-    if !file.metadata()?.is_file() {
+    // The type comes first: a container can make a device, and opening a watchdog reboots the machine.
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let found = File::from(rustix::fs::openat2(&directory, path, flags, Mode::empty(), inside)?);
+    if !found.metadata()?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
+    let file = open_shared(Path::new(&format!("/proc/self/fd/{}", found.as_raw_fd())))?;
     let mut text = String::new();
     file.take(limits::ENV_FILE_MAX_BYTES).read_to_string(&mut text)?;
     Ok(text)
@@ -138,6 +140,15 @@ mod tests {
         for path in ["outer", "../secret", "sub", "absent"] {
             assert!(!is_read(path), "{path}");
         }
+    }
+
+    /// A socket stands in for a device: any user can make one, and opening it gives an error of its own.
+    #[test]
+    fn a_special_file_is_not_opened() {
+        let directory = tempfile::tempdir().unwrap();
+        let _socket = std::os::unix::net::UnixListener::bind(directory.path().join("env")).unwrap();
+        let error = read_beneath(directory.path(), "env").unwrap_err();
+        assert_eq!(error.to_string(), "it is not a regular file");
     }
 
     #[test]
