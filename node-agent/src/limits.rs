@@ -87,6 +87,12 @@ pub(crate) const RUNTIME_CALL_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const STOP_OVERRUN_MAX: Duration = Duration::from_secs(5);
 /// Time in which a container's shim notices that its process has ended. Then the agent kills the shim.
 pub(crate) const REAP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the sizes of all writable layers in one call. Then the agent asks for each sandbox.
+pub(crate) const LAYERS_CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum size of a pulled image's configuration, in bytes: its variables, labels and history.
+pub(crate) const IMAGE_CONFIGURATION_MAX_BYTES: usize = 4 << 20;
+/// Maximum length of the user that a pulled image names, in bytes.
+pub(crate) const IMAGE_USER_MAX_BYTES: usize = 1_024;
 /// Timeout of a request for the details of one sandbox or container.
 pub(crate) const DETAILS_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before the agent asks again for details that the runtime could not provide.

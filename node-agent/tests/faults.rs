@@ -200,6 +200,28 @@ async fn a_probe_that_leaves_a_process_fails_in_time_and_does_not_pile_up() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_probe_that_blocks_runc_does_not_keep_its_container() {
+    on_containerd(|cluster, config| async move {
+        let agent = Agent::start(&config);
+        let program = "a".repeat(200_000);
+        let mut blocks = with_check(pod("blocks", "Never", &[]), &[&program], 1);
+        blocks.spec.as_mut().unwrap().termination_grace_period_seconds = Some(1);
+        cluster.put_pod(&blocks);
+        reported(&cluster, "uid-blocks", |status| {
+            status.phase == "Failed" || status.phase == "Succeeded"
+        })
+        .await;
+        cluster.remove_pod("uid-blocks");
+        eventually("the pod is gone", || async {
+            is_gone(&config, "uid-blocks").then_some(())
+        })
+        .await;
+        agent.stop().await;
+    })
+    .await;
+}
+
 /// Returns the processes of containerd and of its shims.
 pub(crate) fn runtime_processes(config: &AgentConfig) -> Vec<i32> {
     let run_directory = ContainerdConfig::default_run_directory(&config.data_dir);

@@ -112,12 +112,37 @@ pub(super) async fn kill_container(process: i32, socket: &Path) {
     }
 }
 
+/// Kills each `runc exec` for a container or sandbox. runc hangs if its error is longer than a pipe, and the shim then does not end
+/// the container.
+pub(super) fn kill_execs(id: &str, socket: &Path) {
+    let has_word = |process: i32, wanted: &str| {
+        let command = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
+        command.split(|byte| *byte == 0).any(|word| word == wanted.as_bytes())
+    };
+    for process in processes().filter(|process| has_word(*process, "exec")) {
+        let shim = parent_of(process).filter(|parent| is_shim(*parent, socket));
+        // runc names the container, and the shim its sandbox.
+        if shim.is_some_and(|shim| has_word(process, id) || has_word(shim, id)) {
+            tracing::warn!(process, "killing a command that the runtime has not started");
+            let _ = kill(Pid::from_raw(process), Signal::SIGKILL);
+        }
+    }
+}
+
 /// Returns the parent of a process that has ended, if the parent has not noticed it yet.
 fn parent_of_zombie(process: i32) -> Option<i32> {
+    status_field(process, "State:").filter(|state| state.starts_with('Z'))?;
+    parent_of(process)
+}
+
+fn parent_of(process: i32) -> Option<i32> {
+    status_field(process, "PPid:")?.parse().ok()
+}
+
+fn status_field(process: i32, name: &str) -> Option<String> {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
-    field("State:").filter(|state| state.starts_with('Z'))?;
-    field("PPid:")?.parse().ok()
+    let value = status.lines().find_map(|line| line.strip_prefix(name))?;
+    Some(value.trim().to_owned())
 }
 
 /// Returns the shims of the containerd at `socket`.

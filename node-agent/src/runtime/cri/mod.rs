@@ -6,6 +6,7 @@
 mod attaches;
 mod commands;
 mod messages;
+mod oversized;
 mod piped;
 mod slots;
 pub(super) mod snapshots;
@@ -26,7 +27,7 @@ use crate::pod::resources::MILLI_PER_UNIT;
 use async_trait::async_trait;
 use commands::Commands;
 use futures::FutureExt as _;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use hyper_util::rt::TokioIo;
 use slots::{Slot, Slots};
 use std::collections::{BTreeMap, BTreeSet};
@@ -349,6 +350,19 @@ impl CriRuntime {
         Ok(listed.containers)
     }
 
+    /// Measures the writable layers of a sandbox's containers; all for an empty id.
+    async fn layers_of(&self, sandbox_id: &str, timeout: Duration) -> Result<BTreeMap<String, DiskUse>, RuntimeError> {
+        let filter = cri::ContainerStatsFilter {
+            pod_sandbox_id: sandbox_id.to_owned(),
+            label_selector: self.selector(),
+            ..Default::default()
+        };
+        let request = cri::ListContainerStatsRequest { filter: Some(filter) };
+        let mut runtime = self.runtime.clone();
+        let answer = call_within("measuring containers", timeout, runtime.list_container_stats(request)).await?;
+        Ok(answer.stats.into_iter().filter_map(messages::writable_layer).collect())
+    }
+
     /// Lists all containers; by their sandbox if they are too many for one response.
     async fn all_containers(&self, sandboxes: &[SandboxInfo]) -> Result<Vec<cri::Container>, RuntimeError> {
         match self.list_containers("").await {
@@ -372,6 +386,7 @@ impl CriRuntime {
     /// go on.
     async fn or_kill<T>(
         &self,
+        id: &str,
         stopped: impl Future<Output = Result<T, RuntimeError>>,
         grace: Duration,
         process: impl Future<Output = Result<Option<i32>, RuntimeError>>,
@@ -381,6 +396,7 @@ impl CriRuntime {
         if let Ok(outcome) = tokio::time::timeout(limit, &mut stopped).await {
             return or_gone(outcome);
         }
+        leftovers::kill_execs(id, &self.socket);
         if let Ok(Some(process)) = process.await {
             tracing::warn!(process, "killing a container that the runtime does not end");
             leftovers::kill_container(process, &self.socket).await;
@@ -606,7 +622,7 @@ impl Runtime for CriRuntime {
         };
         let mut runtime = self.runtime.clone();
         let stopped = call("stopping a sandbox", runtime.stop_pod_sandbox(request));
-        self.or_kill(stopped, Duration::ZERO, self.sandbox_process(sandbox_id))
+        self.or_kill(sandbox_id, stopped, Duration::ZERO, self.sandbox_process(sandbox_id))
             .await
     }
 
@@ -666,17 +682,17 @@ impl Runtime for CriRuntime {
     }
 
     async fn writable_layers(&self) -> Result<BTreeMap<String, DiskUse>, RuntimeError> {
-        let filter = cri::ContainerStatsFilter {
-            label_selector: self.selector(),
-            ..Default::default()
-        };
-        let request = cri::ListContainerStatsRequest { filter: Some(filter) };
-        let answer = call(
-            "measuring containers",
-            self.runtime.clone().list_container_stats(request),
-        )
-        .await?;
-        Ok(answer.stats.into_iter().filter_map(messages::writable_layer).collect())
+        match self.layers_of("", limits::LAYERS_CALL_TIMEOUT).await {
+            Err(RuntimeError::TimedOut { .. }) => {}
+            measured => return measured,
+        }
+        // One shim that hangs delays the whole list.
+        let containers = self.list_containers("").await?;
+        let sandboxes: BTreeSet<&str> = containers.iter().map(|found| found.pod_sandbox_id.as_str()).collect();
+        let asked = sandboxes
+            .into_iter()
+            .map(|id| self.layers_of(id, limits::DETAILS_CALL_TIMEOUT));
+        Ok(join_all(asked).await.into_iter().flatten().flatten().collect())
     }
 
     async fn pull_image(&self, image: &str, credentials: Option<&RegistryCredentials>) -> Result<(), RuntimeError> {
@@ -694,6 +710,7 @@ impl Runtime for CriRuntime {
             let mut images = self.images.clone();
             let pulled = images.pull_image(request);
             let answer = call_within("pulling an image", limits::IMAGE_PULL_TIMEOUT, pulled).await?;
+            oversized::remove_if_oversized(images, answer.image_ref.clone()).await?;
             // With the policy `Always`, most pulls unpack nothing.
             Ok::<_, RuntimeError>(present.is_none_or(|present| present.id != answer.image_ref))
         };
@@ -836,7 +853,8 @@ impl Runtime for CriRuntime {
         let patience = grace.saturating_add(limits::RUNTIME_CALL_TIMEOUT);
         let mut runtime = self.runtime.clone();
         let stopped = call_within("stopping a container", patience, runtime.stop_container(request));
-        self.or_kill(stopped, grace, self.main_process(container_id)).await
+        self.or_kill(container_id, stopped, grace, self.main_process(container_id))
+            .await
     }
 
     async fn remove_container(&self, container_id: &str) -> Result<(), RuntimeError> {
