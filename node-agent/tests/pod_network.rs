@@ -76,9 +76,14 @@ fn a_pod_cannot_fill_the_table_of_neighbours() {
     pod.namespace.command("sysctl net.ipv4.neigh.eth0.mcast_solicit=3");
     pod.namespace.command("ip neighbour del 10.1.2.1 dev eth0");
     send("10.1.3.9", "10.1.2.1");
+    pod.namespace.command("ip route add 10.8.0.0/24 dev eth0");
+    host.namespace.command("ip address add 10.8.0.1/24 dev lo");
+    send("0.0.0.0", "10.8.0.2");
     transfer(&host.namespace, &pod.namespace, own);
     let neighbours = host.namespace.command("ip -4 neighbour");
     assert_eq!(neighbours.lines().count(), 1, "{neighbours}");
+    let of_loopback = pod.namespace.command("ip neighbour show 10.8.0.2");
+    assert!(!of_loopback.contains("lladdr"), "{of_loopback}");
 }
 
 #[test]

@@ -22,6 +22,8 @@ const LOCK_DIRECTORY: &str = "/run/trireme";
 /// Fewest connections that the kernel must be able to track, in all and for each processor.
 const CONNECTIONS_MIN: u64 = 131_072;
 const CONNECTIONS_PER_PROCESSOR: u64 = 32_768;
+/// Fewest entries of the table of neighbours, which the host and all pods share. The kernel's default is 1,024.
+const NEIGHBOURS_MIN: u64 = 32_768;
 
 /// The addresses of this machine's interfaces.
 pub(crate) fn addresses() -> BTreeSet<IpAddr> {
@@ -206,6 +208,13 @@ pub(super) fn configure_kernel(pod_ranges: &[AddressRange], connects_pods: bool)
     set("net/netfilter/nf_conntrack_max", connections, |present| {
         present >= connections
     });
+    for family in ["ipv4", "ipv6"] {
+        for (name, least) in [("gc_thresh3", NEIGHBOURS_MIN), ("gc_thresh2", NEIGHBOURS_MIN / 2)] {
+            set(&format!("net/{family}/neigh/default/{name}"), least, |present| {
+                present >= least
+            });
+        }
+    }
     // A packet out of its window would otherwise pass without its address being changed back, and reset the connection.
     set("net/netfilter/nf_conntrack_tcp_be_liberal", 1, |present| present == 1);
     set("net/netfilter/nf_conntrack_tcp_timeout_established", 86_400, |_| false);

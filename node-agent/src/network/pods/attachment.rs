@@ -501,10 +501,12 @@ fn permit_loopback(interface: &str) -> io::Result<()> {
 }
 
 /// Ignores ARP requests from other addresses than the pod's. Each would take an entry of the table of neighbours, which the host and
-/// all pods share, and which has 1,024 by default.
+/// all pods share, and which has 1,024 by default. So would each answer for one of the host's loopback addresses.
 fn filter_arp(interface: &str) -> io::Result<()> {
     let directory = Path::new("/proc/sys/net/ipv4/conf").join(interface);
-    std::fs::write(directory.join("arp_filter"), "1")
+    std::fs::write(directory.join("arp_filter"), "1")?;
+    // Answer only for the addresses of this interface.
+    std::fs::write(directory.join("arp_ignore"), "1")
 }
 
 /// Makes a pod's packets to other neighbours than its gateway fail at once. The kernel frees failed entries when the shared table
