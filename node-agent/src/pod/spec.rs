@@ -294,7 +294,10 @@ fn mounts(input: &Input<'_>, pod: &Pod, container: &Container) -> Result<Vec<Mou
             container_path: mount.mount_path.clone(),
             host_path: volume_path(input, volume)?,
             sub_path,
-            read_only: mount.read_only || is_never_written(volume) || persistent::is_read_only(volume),
+            read_only: mount.read_only
+                || is_never_written(volume)
+                || persistent::is_read_only(volume)
+                || persistent::is_mounted_read_only(input.references, pod, volume),
             recursive_read_only: is_recursive(mount, features.recursive_read_only)?,
             propagation: match mount.mount_propagation.as_deref() {
                 Some("HostToContainer") => Propagation::HostToContainer,

@@ -116,7 +116,8 @@ fn prepare_one(
         }
         make_in_memory((pod_directory, &volume.name), &place, size_bytes).map_err(io_failed)?;
     }
-    let group = group_of_volume(context.pod, volume).filter(|_| is_mounted);
+    let is_read_only = persistent::is_mounted_read_only(context.references, context.pod, volume);
+    let group = group_of_volume(context.pod, volume).filter(|_| is_mounted && !is_read_only);
     let given = |path: &Path| match group {
         Some(_) => give_once(context.pod, (pod_directory, &volume.name), path).map_err(io_failed),
         None => Ok(()),

@@ -6,7 +6,7 @@
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, open, openat};
 use nix::sys::stat::Mode;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -20,6 +20,12 @@ pub(super) const OF_DIRECTORY: u32 = 0o2110;
 const MODE_BITS: u32 = 0o7777;
 /// Maximum number of directories within each other. Each needs open files while it is read.
 const DEPTH_MAX: usize = 100;
+/// Errors of files whose group or mode cannot change.
+const UNCHANGEABLE: [ErrorKind; 3] = [
+    ErrorKind::PermissionDenied,
+    ErrorKind::ReadOnlyFilesystem,
+    ErrorKind::Unsupported,
+];
 const FLAGS: OFlag = OFlag::O_PATH.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
 
 /// Returns true if the volume's root belongs to the group already.
@@ -31,7 +37,9 @@ pub(super) fn is_given(volume: &Path, group: u32) -> io::Result<bool> {
 
 /// Gives the volume and everything in it to the group. The root changes last, so [`is_given`] is false after an interruption.
 pub(super) fn give(volume: &Path, group: u32) -> io::Result<()> {
-    give_opened(&open(volume, FLAGS, Mode::empty())?, group, 0)
+    // An administrator can name a link as the volume. Containers cannot replace it.
+    let root = open(volume, FLAGS.difference(OFlag::O_NOFOLLOW), Mode::empty())?;
+    give_opened(&root, group, 0)
 }
 
 fn give_opened(entry: &OwnedFd, group: u32, depth: usize) -> io::Result<()> {
@@ -51,9 +59,13 @@ fn give_opened(entry: &OwnedFd, group: u32, depth: usize) -> io::Result<()> {
     } else {
         WRITABLE
     };
-    std::os::unix::fs::chown(&place, None, Some(group))?;
-    let mode = (metadata.mode() & MODE_BITS) | added;
-    std::fs::set_permissions(&place, std::fs::Permissions::from_mode(mode))
+    let mode = std::fs::Permissions::from_mode((metadata.mode() & MODE_BITS) | added);
+    let given = std::os::unix::fs::chown(&place, None, Some(group));
+    match given.and_then(|()| std::fs::set_permissions(&place, mode)) {
+        // As in Kubernetes, a snapshot, an immutable file or a file system without owners does not stop the pod.
+        Err(error) if UNCHANGEABLE.contains(&error.kind()) => Ok(()),
+        outcome => outcome,
+    }
 }
 
 fn give_children(directory: &OwnedFd, group: u32, depth: usize) -> io::Result<()> {
@@ -98,6 +110,31 @@ mod tests {
         let deep = metadata(&volume.join("deep"));
         assert_eq!((deep.gid(), deep.mode() & MODE_BITS), (1_001, 0o2775));
         assert_ne!(metadata(&outside).gid(), 1_001);
+    }
+
+    #[test]
+    fn a_volume_behind_a_link_is_given_despite_a_read_only_part() {
+        use nix::mount::{MsFlags, mount};
+        if !nix::unistd::geteuid().is_root() {
+            eprintln!("NOT TESTED: mounting needs root");
+            return;
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let (link, snapshot) = (directory.path().join("link"), directory.path().join("volume/snapshot"));
+        std::fs::create_dir_all(&snapshot).unwrap();
+        std::os::unix::fs::symlink("volume", &link).unwrap();
+        mount(
+            Some("tmpfs"),
+            &snapshot,
+            Some("tmpfs"),
+            MsFlags::MS_RDONLY,
+            None::<&str>,
+        )
+        .unwrap();
+        let given = give(&link, 1_001);
+        crate::mounts::unmount_below(directory.path()).unwrap();
+        given.unwrap();
+        assert!(is_given(&link, 1_001).unwrap());
     }
 
     #[test]

@@ -13,7 +13,7 @@ use crate::runtime::PodIdentity;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use trireme_proto::api::core::v1::{HostPathVolumeSource, PersistentVolume, PersistentVolumeSource, Volume};
+use trireme_proto::api::core::v1::{HostPathVolumeSource, PersistentVolume, PersistentVolumeSource, Pod, Volume};
 
 /// Annotation of a volume whose directory this agent makes and removes.
 const LOCAL_VOLUME_NODE: &str = "trireme.io/local-volume-node";
@@ -91,6 +91,17 @@ pub(crate) fn is_read_only(volume: &Volume) -> bool {
         .as_ref()
         .and_then(|source| source.persistent_volume_claim.as_ref());
     claim.is_some_and(|claim| claim.read_only)
+}
+
+/// Returns true if the volume of a pod is a persistent one with the mount option `ro`.
+pub(crate) fn is_mounted_read_only(references: &References, pod: &Pod, volume: &Volume) -> bool {
+    let Some(meta) = &pod.metadata else { return false };
+    let bound = claim_name(&meta.name, volume).and_then(|claim| bound_volume(references, &meta.namespace, &claim));
+    let options = bound
+        .into_iter()
+        .flat_map(|bound| &bound.spec)
+        .flat_map(|spec| &spec.mount_options);
+    options.flat_map(|list| list.split(',')).any(|option| option == "ro")
 }
 
 /// Returns the volume that a claim is bound to.
@@ -237,6 +248,27 @@ mod tests {
         let annotations = &mut volume.metadata.get_or_insert_default().annotations;
         annotations.insert(LOCAL_VOLUME_NODE.to_owned(), "n1".to_owned());
         volume
+    }
+
+    #[test]
+    fn the_mount_option_ro_is_found() {
+        let mut pod = Pod::default();
+        pod.metadata.get_or_insert_default().namespace = "default".to_owned();
+        let mut volume = Volume::default();
+        volume.volume_source.get_or_insert_default().persistent_volume_claim =
+            Some(PersistentVolumeClaimVolumeSource {
+                claim_name: "data".to_owned(),
+                read_only: false,
+            });
+        for (options, expected) in [("noexec,ro", true), ("errors=remount-ro", false)] {
+            let mut bound = mk_volume("disk", "data", host("/srv"));
+            bound.spec.get_or_insert_default().mount_options = vec![options.to_owned()];
+            let references = References {
+                volumes: [("disk".to_owned(), bound)].into(),
+                ..References::default()
+            };
+            assert_eq!(is_mounted_read_only(&references, &pod, &volume), expected, "{options}");
+        }
     }
 
     #[test]
