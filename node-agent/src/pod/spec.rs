@@ -265,7 +265,7 @@ pub(crate) fn container_config(
         working_dir: container.working_dir.clone(),
         env: words.env,
         mounts: mounts(input, pod, container)?,
-        devices: devices(input, spec_of(pod), container)?,
+        devices: devices(input, pod, container)?,
         termination_message: termination_message(input, container, attempt)?,
         resources: resources(input, pod, container),
         security: security(pod, container, input.node.isolates_files())?,
@@ -296,8 +296,7 @@ fn mounts(input: &Input<'_>, pod: &Pod, container: &Container) -> Result<Vec<Mou
             sub_path,
             read_only: mount.read_only
                 || is_never_written(volume)
-                || persistent::is_read_only(volume)
-                || persistent::is_mounted_read_only(input.references, pod, volume),
+                || persistent::is_read_only(input.references, pod, volume),
             recursive_read_only: is_recursive(mount, features.recursive_read_only)?,
             propagation: match mount.mount_propagation.as_deref() {
                 Some("HostToContainer") => Propagation::HostToContainer,
@@ -347,13 +346,13 @@ fn is_recursive(mount: &VolumeMount, is_supported: bool) -> Result<bool, ConfigP
 }
 
 /// Returns the volumes that the container uses as block devices.
-fn devices(input: &Input<'_>, spec: &PodSpec, container: &Container) -> Result<Vec<Device>, ConfigProblem> {
+fn devices(input: &Input<'_>, pod: &Pod, container: &Container) -> Result<Vec<Device>, ConfigProblem> {
     if !container.volume_devices.is_empty() && !input.node.isolates_files() {
         let problem = "this node runs plain processes, which cannot have volumeDevices";
         return Err(ConfigProblem(problem.to_owned()));
     }
     let devices = container.volume_devices.iter().map(|device| {
-        let volume = spec.volumes.iter().find(|volume| volume.name == device.name);
+        let volume = spec_of(pod).volumes.iter().find(|volume| volume.name == device.name);
         let volume = volume.ok_or_else(|| ConfigProblem(format!("volume {:?} is not defined", device.name)))?;
         let claim = persistent::usable_claim(input.references, input.identity, volume)?;
         let place =
@@ -364,7 +363,8 @@ fn devices(input: &Input<'_>, spec: &PodSpec, container: &Container) -> Result<V
                 device.name
             )));
         };
-        let permissions = if persistent::is_read_only(volume) { "r" } else { "rwm" };
+        let is_read_only = persistent::is_read_only(input.references, pod, volume);
+        let permissions = if is_read_only { "r" } else { "rwm" };
         Ok(Device {
             container_path: device.device_path.clone(),
             host_path: path,

@@ -82,7 +82,9 @@ impl PodFiles {
             let has_files = !matches!(place, Place::Device(_));
             has_files.then(|| (volume.name.clone(), claim, place.path().to_owned()))
         });
-        let writable = volumes.iter().filter(|volume| !persistent::is_read_only(volume));
+        let writable = volumes
+            .iter()
+            .filter(|volume| !persistent::is_read_only(references, pod, volume));
         let local_claims = writable.filter_map(|volume| {
             let claim = persistent::usable_claim(references, identity, volume).ok()??;
             let Ok(Place::Own(place)) = persistent::place_of(references, layout, identity, &claim) else {

@@ -18,6 +18,7 @@ pub(crate) mod tokens;
 use crate::limits;
 use crate::mounts::unmount_below;
 use crate::paths::{Layout, create_shared, join_component, make_private_directory, open_shared, remove_tree};
+use crate::pod::References;
 use crate::pod::env::{Budget, Context};
 use crate::pod::spec::spec_of;
 use crate::runtime::PodIdentity;
@@ -116,8 +117,7 @@ fn prepare_one(
         }
         make_in_memory((pod_directory, &volume.name), &place, size_bytes).map_err(io_failed)?;
     }
-    let is_read_only = persistent::is_mounted_read_only(context.references, context.pod, volume);
-    let group = group_of_volume(context.pod, volume).filter(|_| is_mounted && !is_read_only);
+    let group = group_of_volume(context.references, context.pod, volume).filter(|_| is_mounted);
     let given = |path: &Path| match group {
         Some(_) => give_once(context.pod, (pod_directory, &volume.name), path).map_err(io_failed),
         None => Ok(()),
@@ -163,8 +163,8 @@ pub(crate) fn group_of(pod: &Pod) -> Option<u32> {
 }
 
 /// Returns the group that owns one volume. As in Kubernetes, the files of a read-only claim keep their group and mode.
-fn group_of_volume(pod: &Pod, volume: &Volume) -> Option<u32> {
-    group_of(pod).filter(|_| !persistent::is_read_only(volume))
+fn group_of_volume(references: &References, pod: &Pod, volume: &Volume) -> Option<u32> {
+    group_of(pod).filter(|_| !persistent::is_read_only(references, pod, volume))
 }
 
 /// Gives a volume to the pod's group, if it has one. Does so once in the pod's life, because this reads the whole volume.
@@ -290,8 +290,8 @@ mod tests {
                 ..Default::default()
             }),
         };
-        assert_eq!(group_of_volume(&pod, &claim(false)), Some(7));
-        assert_eq!(group_of_volume(&pod, &claim(true)), None);
+        assert_eq!(group_of_volume(&References::default(), &pod, &claim(false)), Some(7));
+        assert_eq!(group_of_volume(&References::default(), &pod, &claim(true)), None);
     }
 
     #[test]

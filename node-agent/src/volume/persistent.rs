@@ -84,17 +84,16 @@ pub(crate) fn usable_claim(
     Ok(Some(name))
 }
 
-/// Returns true if the pod may not write to the volume.
-pub(crate) fn is_read_only(volume: &Volume) -> bool {
+/// Returns true if the pod may not write to the volume: it names its claim as `readOnly`, or the mount options have `ro`.
+pub(crate) fn is_read_only(references: &References, pod: &Pod, volume: &Volume) -> bool {
     let claim = volume
         .volume_source
         .as_ref()
         .and_then(|source| source.persistent_volume_claim.as_ref());
-    claim.is_some_and(|claim| claim.read_only)
+    claim.is_some_and(|claim| claim.read_only) || is_mounted_read_only(references, pod, volume)
 }
 
-/// Returns true if the volume of a pod is a persistent one with the mount option `ro`.
-pub(crate) fn is_mounted_read_only(references: &References, pod: &Pod, volume: &Volume) -> bool {
+fn is_mounted_read_only(references: &References, pod: &Pod, volume: &Volume) -> bool {
     let Some(meta) = &pod.metadata else { return false };
     let bound = claim_name(&meta.name, volume).and_then(|claim| bound_volume(references, &meta.namespace, &claim));
     let options = bound
@@ -267,7 +266,7 @@ mod tests {
                 volumes: [("disk".to_owned(), bound)].into(),
                 ..References::default()
             };
-            assert_eq!(is_mounted_read_only(&references, &pod, &volume), expected, "{options}");
+            assert_eq!(is_read_only(&references, &pod, &volume), expected, "{options}");
         }
     }
 

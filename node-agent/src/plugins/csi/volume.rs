@@ -58,7 +58,7 @@ pub(crate) fn of_pod(pod: &Pod, identity: &PodIdentity, references: &References)
         let claim = persistent::usable_claim(references, identity, volume).ok()??;
         let bound = persistent::bound_volume(references, &identity.namespace, &claim)?;
         let source = bound.spec.as_ref()?.persistent_volume_source.as_ref()?.csi.as_ref()?;
-        let is_read_only = persistent::is_read_only(volume);
+        let is_read_only = persistent::is_read_only(references, pod, volume);
         Some(DriverVolume {
             volume: volume.name.clone(),
             is_read_only: is_read_only || source.read_only,
