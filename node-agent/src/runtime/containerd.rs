@@ -349,13 +349,9 @@ impl Containerd {
     /// Returns the process in the pid file if it is this agent's containerd.
     fn recorded_pid(&self) -> Option<Pid> {
         let pid: i32 = std::fs::read_to_string(self.pid_file()).ok()?.trim().parse().ok()?;
-        let command = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
         // The command line of an exited process is empty, and another process does not name this configuration file.
         let path = configuration_file(&self.config).display().to_string();
-        command
-            .split(|byte| *byte == 0)
-            .any(|word| word == path.as_bytes())
-            .then(|| Pid::from_raw(pid))
+        leftovers::has_word(pid, &path).then(|| Pid::from_raw(pid))
     }
 
     fn record(&self, pid: i32) -> Result<(), ContainerdError> {
@@ -369,9 +365,7 @@ impl Containerd {
             return Ok(());
         }
         let end = format!("containerd\0--config\0{}\0", configuration_file(&self.config).display());
-        let is_own = |pid: &i32| {
-            std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|command| command.ends_with(end.as_bytes()))
-        };
+        let is_own = |pid: &i32| leftovers::command_line(*pid).ends_with(end.as_bytes());
         leftovers::processes()
             .find(is_own)
             .map_or(Ok(()), |pid| self.record(pid))

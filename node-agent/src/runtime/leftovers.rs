@@ -9,7 +9,6 @@ use crate::{limits, mounts};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::BTreeSet;
-use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -52,8 +51,7 @@ impl Leftovers {
     /// Removes what no pod uses. `inventory` is what the next containerd at `socket` has found.
     pub(super) fn remove_unused(&self, inventory: &Inventory, socket: &Path) {
         for shim in self.shims.iter().filter(|shim| is_shim(**shim, socket)) {
-            let command = std::fs::read(format!("/proc/{shim}/cmdline")).unwrap_or_default();
-            if sandbox_of(&command).is_some_and(|sandbox| !has_processes(inventory, &sandbox)) {
+            if sandbox_of(&command_line(*shim)).is_some_and(|sandbox| !has_processes(inventory, &sandbox)) {
                 tracing::info!(shim, "killing a shim that has no container");
                 let _ = kill(Pid::from_raw(*shim), Signal::SIGKILL);
             }
@@ -113,12 +111,8 @@ pub(super) async fn kill_container(process: i32, socket: &Path) {
 }
 
 /// Kills each `runc exec` for a container or sandbox. runc hangs if its error is longer than a pipe, and the shim then does not end
-/// the container.
+/// the container. Blocks.
 pub(super) fn kill_execs(id: &str, socket: &Path) {
-    let has_word = |process: i32, wanted: &str| {
-        let command = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
-        command.split(|byte| *byte == 0).any(|word| word == wanted.as_bytes())
-    };
     for process in processes().filter(|process| has_word(*process, "exec")) {
         let shim = parent_of(process).filter(|parent| is_shim(*parent, socket));
         // runc names the container, and the shim its sandbox.
@@ -156,9 +150,19 @@ pub(super) fn processes() -> impl Iterator<Item = i32> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
+/// Returns the command line of a process; an empty one if it has exited.
+pub(super) fn command_line(process: i32) -> Vec<u8> {
+    std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default()
+}
+
+/// Returns true if the command line of a process has this word.
+pub(super) fn has_word(process: i32, wanted: &str) -> bool {
+    let command = command_line(process);
+    command.split(|byte| *byte == 0).any(|word| word == wanted.as_bytes())
+}
+
 fn is_shim(process: i32, socket: &Path) -> bool {
-    let command: io::Result<Vec<u8>> = std::fs::read(format!("/proc/{process}/cmdline"));
-    command.is_ok_and(|command| is_shim_of(&command, socket))
+    is_shim_of(&command_line(process), socket)
 }
 
 /// Returns true if a command line is that of a shim. Its words end with zero bytes.

@@ -396,7 +396,8 @@ impl CriRuntime {
         if let Ok(outcome) = tokio::time::timeout(limit, &mut stopped).await {
             return or_gone(outcome);
         }
-        leftovers::kill_execs(id, &self.socket);
+        let (id, socket) = (id.to_owned(), self.socket.clone());
+        let _ = tokio::task::spawn_blocking(move || leftovers::kill_execs(&id, &socket)).await;
         if let Ok(Some(process)) = process.await {
             tracing::warn!(process, "killing a container that the runtime does not end");
             leftovers::kill_container(process, &self.socket).await;
@@ -683,15 +684,15 @@ impl Runtime for CriRuntime {
 
     async fn writable_layers(&self) -> Result<BTreeMap<String, DiskUse>, RuntimeError> {
         match self.layers_of("", limits::LAYERS_CALL_TIMEOUT).await {
+            // One shim that hangs delays the whole list.
             Err(RuntimeError::TimedOut { .. }) => {}
+            Err(error) if is_too_large(&error) => {}
             measured => return measured,
         }
-        // One shim that hangs delays the whole list.
-        let containers = self.list_containers("").await?;
-        let sandboxes: BTreeSet<&str> = containers.iter().map(|found| found.pod_sandbox_id.as_str()).collect();
+        let sandboxes = self.all_sandboxes().await?;
         let asked = sandboxes
-            .into_iter()
-            .map(|id| self.layers_of(id, limits::DETAILS_CALL_TIMEOUT));
+            .iter()
+            .map(|sandbox| self.layers_of(&sandbox.id, limits::DETAILS_CALL_TIMEOUT));
         Ok(join_all(asked).await.into_iter().flatten().flatten().collect())
     }
 
