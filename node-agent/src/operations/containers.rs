@@ -68,8 +68,7 @@ impl OperationContext {
         let (name, attempt) = (container.name.clone(), container.attempt);
         let resolved = async {
             self.await_policies(order).await?;
-            self.check_user(order, &container).await?;
-            self.name_user(&mut container).await?;
+            self.resolve_image(order, &mut container).await?;
             self.tell_missing_isolation(order, &container);
             self.tell_missing_labels(order, &name);
             self.resolve_variables(order, &mut container).await?;
@@ -141,22 +140,30 @@ impl OperationContext {
         standing.map_err(|error| failure("NetworkPolicyNotReady", error.to_string()))
     }
 
+    /// Binds a container to the image that has the name now, and checks that image's user.
+    async fn resolve_image(&self, order: &Order, container: &mut ContainerConfig) -> Result<(), OrderFailure> {
+        let image = self.runtime.image(&container.image).await;
+        let Some(image) = image.map_err(of_runtime("ImageInspectError"))? else {
+            let message = format!("image {:?} is missing", container.image);
+            return Err(failure("CreateContainerError", message));
+        };
+        container.image_id = Some(image.id);
+        Self::check_user(order, container, &image.user)?;
+        self.name_user(&mut container.security, image.user);
+        Ok(())
+    }
+
     /// Refuses a container that must not run as root but would. If the pod sets no user, the image does.
-    async fn check_user(&self, order: &Order, container: &ContainerConfig) -> Result<(), OrderFailure> {
+    fn check_user(order: &Order, container: &ContainerConfig, of_image: &ImageUser) -> Result<(), OrderFailure> {
         if !container.security.run_as_non_root || container.security.run_as_user.is_some() {
             return Ok(());
         }
-        let image = self.runtime.image(&container.image).await;
-        let image = image.map_err(of_runtime("ImageInspectError"))?;
-        let problem = match image.map(|image| image.user) {
-            Some(ImageUser::Id(0)) => "image will run as root".to_owned(),
-            Some(ImageUser::Id(id)) if (1..=i64::from(i32::MAX)).contains(&id) => return Ok(()),
+        let problem = match of_image {
+            ImageUser::Id(0) => "image will run as root".to_owned(),
+            ImageUser::Id(id) if (1..=i64::from(i32::MAX)).contains(id) => return Ok(()),
             // Some runtimes keep the lower 32 bits, which can be root's id (CVE-2024-40635).
-            Some(ImageUser::Id(id)) => format!("image has an invalid user id ({id})"),
-            Some(ImageUser::Name(user)) => {
-                format!("image has non-numeric user ({user}), cannot verify user is non-root")
-            }
-            None => format!("image {:?} is missing", container.image),
+            ImageUser::Id(id) => format!("image has an invalid user id ({id})"),
+            ImageUser::Name(user) => format!("image has non-numeric user ({user}), cannot verify user is non-root"),
         };
         let message = format!(
             "container has runAsNonRoot and {problem} (pod: {}, container: {})",
@@ -167,19 +174,16 @@ impl OperationContext {
 
     /// Names the image's user for a container that sets none. Runtimes refuse a group without a user, and containerd 1.6.20
     /// would give the container root's supplementary groups.
-    async fn name_user(&self, container: &mut ContainerConfig) -> Result<(), OrderFailure> {
-        let security = &mut container.security;
+    fn name_user(&self, security: &mut Security, of_image: ImageUser) {
         if security.run_as_user.is_some() || !self.node.isolates_files() {
-            return Ok(());
+            return;
         }
-        let image = self.runtime.image(&container.image).await;
-        match image.map_err(of_runtime("ImageInspectError"))?.map(|image| image.user) {
-            Some(ImageUser::Id(id)) if security.run_as_group.is_some() => security.run_as_user = Some(id),
-            Some(ImageUser::Name(name)) => security.run_as_user_name = name,
+        match of_image {
+            ImageUser::Id(id) if security.run_as_group.is_some() => security.run_as_user = Some(id),
+            ImageUser::Name(name) => security.run_as_user_name = name,
             // An id alone would replace the group of an image with `USER 7:8`.
-            Some(ImageUser::Id(_)) | None => {}
+            ImageUser::Id(_) => {}
         }
-        Ok(())
     }
 
     /// Warns that profiles are not applied to plain processes. Most pods ask for the runtime's default profile, so they

@@ -260,6 +260,7 @@ pub(crate) fn container_config(
         name: container.name.clone(),
         attempt,
         image: container.image.clone(),
+        image_id: None,
         command: words.command,
         args: words.args,
         working_dir: container.working_dir.clone(),

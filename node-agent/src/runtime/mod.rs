@@ -238,6 +238,8 @@ pub struct ContainerConfig {
     pub attempt: u32,
     /// The image's name.
     pub image: String,
+    /// Id of the image that the agent has checked. A CRI runtime runs this one, even if a pull has moved the name since.
+    pub image_id: Option<String>,
     /// Replaces the image's entry point unless empty.
     pub command: Vec<String>,
     /// Replaces the image's arguments unless empty.

@@ -537,7 +537,8 @@ async fn a_container_without_a_user_gets_that_of_the_image() {
             ..ContainerConfig::default()
         };
         container.security.run_as_group = group;
-        bench.context.name_user(&mut container).await.unwrap();
+        bench.context.resolve_image(&bench.order, &mut container).await.unwrap();
+        assert_eq!(container.image_id.as_deref(), Some("id-of-shop/web:1"));
         let security = container.security;
         assert_eq!((security.run_as_user, &*security.run_as_user_name), expected);
     }

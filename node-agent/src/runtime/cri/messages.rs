@@ -243,7 +243,7 @@ pub(super) fn container_config(sandbox: &SandboxConfig, config: &ContainerConfig
             name: config.name.clone(),
             attempt: config.attempt,
         }),
-        image: Some(image_spec(&config.image)),
+        image: Some(image_spec(config.image_id.as_ref().unwrap_or(&config.image))),
         command: config.command.clone(),
         args: config.args.clone(),
         working_dir: config.working_dir.clone(),
@@ -516,6 +516,18 @@ mod tests {
     use super::super::super::Mount;
     use super::*;
     use std::path::PathBuf;
+
+    #[test]
+    fn a_container_runs_the_image_that_was_checked() {
+        let container = ContainerConfig {
+            image: "shop/web:1".to_owned(),
+            image_id: Some("sha256:1f".to_owned()),
+            ..ContainerConfig::default()
+        };
+        let config = container_config(&SandboxConfig::default(), &container, "node");
+        assert_eq!(config.image, Some(image_spec("sha256:1f")));
+        assert_eq!(config.annotations[ANNOTATION_IMAGE], "shop/web:1");
+    }
 
     #[test]
     fn a_debug_container_sees_the_processes_of_its_target() {
