@@ -93,6 +93,12 @@ pub(crate) const LAYERS_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const IMAGE_CONFIGURATION_MAX_BYTES: usize = 4 << 20;
 /// Maximum length of the user that a pulled image names, in bytes.
 pub(crate) const IMAGE_USER_MAX_BYTES: usize = 1_024;
+/// Maximum size of an image's `/etc/passwd` and `/etc/group` with an old containerd, in bytes. Parsed, they take many times that.
+pub(crate) const USER_FILE_MAX_BYTES: u64 = 1 << 20;
+/// Maximum length of a chain of links to these files.
+pub(crate) const USER_FILE_LINKS_MAX: u32 = 8;
+/// Maximum number of images for which the agent remembers the check of these files.
+pub(crate) const CHECKED_IMAGES_MAX: usize = 1_024;
 /// Timeout of a request for the details of one sandbox or container.
 pub(crate) const DETAILS_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before the agent asks again for details that the runtime could not provide.

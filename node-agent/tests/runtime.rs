@@ -1,10 +1,13 @@
 //! The conformance suite of the `Runtime` trait on each of its implementations.
+use crate::support::eventually;
 use crate::support::suite::{self, Subject};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use trireme_node_agent::ShimCommand;
+use trireme_node_agent::image::build::{Build, BuildRequest};
 use trireme_node_agent::image::pack::HELLO_IMAGE;
 use trireme_node_agent::network::PodCidr;
 use trireme_node_agent::network::pods::{NodeNetwork, PluginDirectories, PodNetwork};
@@ -116,19 +119,63 @@ async fn check_containerd(config: ContainerdConfig, directory: PathBuf) {
     suite::run(&subject).await;
     interfaces_name_their_sandboxes(subject.runtime.as_ref(), &directory).await;
     creations_that_were_cut_off_are_repeated(subject.runtime.as_ref(), &directory).await;
+    an_image_with_a_huge_group_file_is_refused(subject.runtime.as_ref(), &directory).await;
+}
+
+/// The file is too large for the agent, and for a containerd that has its own limit (CVE-2026-47262).
+async fn an_image_with_a_huge_group_file_is_refused(runtime: &dyn Runtime, directory: &Path) {
+    let (context, archive) = (directory.join("huge"), directory.join("huge.tar"));
+    std::fs::create_dir(&context).unwrap();
+    std::fs::write(context.join("passwd"), "root:x:0:0::/:/\n").unwrap();
+    std::fs::write(context.join("group"), "group:x:1:user\n".repeat(800_000)).unwrap();
+    let statements = "FROM scratch\nCOPY passwd group /etc/\nCMD [\"/none\"]\n";
+    std::fs::write(context.join("Containerfile"), statements).unwrap();
+    let build = Build::read(BuildRequest {
+        context,
+        ..BuildRequest::default()
+    });
+    let image = build
+        .unwrap()
+        .run(&BTreeMap::new(), &archive, &mut |_| {})
+        .unwrap()
+        .name;
+    runtime.import_image(&archive).await.unwrap();
+    let listed = eventually("the image is listed", || async { runtime.image(&image).await.unwrap() }).await;
+
+    let sandbox = sandbox_config("huge", directory);
+    let sandbox_id = runtime.run_sandbox(&sandbox).await.unwrap();
+    let container = ContainerConfig {
+        name: "huge".to_owned(),
+        image,
+        image_id: Some(listed.id),
+        ..ContainerConfig::default()
+    };
+    let refusal = runtime
+        .create_container(&sandbox_id, &sandbox, &container)
+        .await
+        .unwrap_err();
+    assert!(refusal.to_string().contains("etc/group"), "{refusal}");
+    let left = std::fs::read_dir(directory.join("run/image-checks"));
+    assert_eq!(left.into_iter().flatten().count(), 0);
+    runtime.remove_sandbox(&sandbox_id).await.unwrap();
+}
+
+fn sandbox_config(name: &str, directory: &Path) -> SandboxConfig {
+    SandboxConfig {
+        pod: PodIdentity {
+            namespace: "default".to_owned(),
+            name: name.to_owned(),
+            uid: format!("uid-of-{name}"),
+        },
+        hostname: name.to_owned(),
+        log_directory: directory.join("logs").join(name),
+        ..SandboxConfig::default()
+    }
 }
 
 /// A call that is cut off goes on in containerd, or leaves the container's name taken. The next call makes one that runs alone.
 async fn creations_that_were_cut_off_are_repeated(runtime: &dyn Runtime, directory: &Path) {
-    let sandbox = SandboxConfig {
-        pod: PodIdentity {
-            namespace: "default".to_owned(),
-            name: "cut".to_owned(),
-            uid: "uid-of-cut".to_owned(),
-        },
-        log_directory: directory.join("logs/cut"),
-        ..SandboxConfig::default()
-    };
+    let sandbox = sandbox_config("cut", directory);
     let sandbox_id = runtime.run_sandbox(&sandbox).await.unwrap();
     for millis in [1, 2, 3, 5, 8, 12] {
         let container = ContainerConfig {
@@ -155,16 +202,7 @@ async fn creations_that_were_cut_off_are_repeated(runtime: &dyn Runtime, directo
 
 /// An agent removes interfaces that name a sandbox which the runtime does not list.
 async fn interfaces_name_their_sandboxes(runtime: &dyn Runtime, directory: &Path) {
-    let config = SandboxConfig {
-        pod: PodIdentity {
-            namespace: "default".to_owned(),
-            name: "named".to_owned(),
-            uid: "uid-of-named".to_owned(),
-        },
-        hostname: "named".to_owned(),
-        log_directory: directory.join("logs/named"),
-        ..SandboxConfig::default()
-    };
+    let config = sandbox_config("named", directory);
     let sandbox_id = runtime.run_sandbox(&config).await.unwrap();
     let named = || {
         let mut interfaces = std::fs::read_dir("/sys/class/net").unwrap();

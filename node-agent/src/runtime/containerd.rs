@@ -260,8 +260,12 @@ impl Containerd {
     pub fn runtime(&self) -> CriRuntime {
         // In memory, so that a full disk stops no command.
         let fifos = self.config.run_directory.join("fifos");
-        CriRuntime::new(&self.config.socket(), &self.config.node, fifos)
-            .with_own_containerd(Arc::clone(&self.marker), self.config.state().join(BUNDLES))
+        let checks = self.config.run_directory.join("image-checks");
+        CriRuntime::new(&self.config.socket(), &self.config.node, fifos).with_own_containerd(
+            Arc::clone(&self.marker),
+            self.config.state().join(BUNDLES),
+            checks,
+        )
     }
 
     /// Starts containerd again whenever it does not respond, and rotates its log. Runs until it is dropped.

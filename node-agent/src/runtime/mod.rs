@@ -431,6 +431,21 @@ pub struct RuntimeVersion {
     pub version: String,
 }
 
+impl RuntimeVersion {
+    /// Returns true for a containerd without a fix. `fixed` has the first version with it of each branch. An unreadable version
+    /// counts as old.
+    fn lacks_containerd_fix(&self, fixed: &[[u32; 3]]) -> bool {
+        let parts = self
+            .version
+            .trim_start_matches('v')
+            .split(|c: char| !c.is_ascii_digit());
+        let numbers: Vec<u32> = parts.take(3).map_while(|part| part.parse().ok()).collect();
+        let own = <[u32; 3]>::try_from(numbers).unwrap_or_default();
+        let of_branch = fixed.iter().find(|first| first[..2] == own[..2]);
+        self.name == "containerd" && of_branch.or(fixed.iter().max()).is_some_and(|first| own < *first)
+    }
+}
+
 /// Optional features of a runtime.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuntimeFeatures {

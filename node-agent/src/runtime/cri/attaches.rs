@@ -10,20 +10,9 @@ use crate::limits;
 use tokio::sync::mpsc;
 use trireme_proto::v1::StreamChannel;
 
-/// Returns true if the runtime has the fault. An unreadable version of containerd counts as old.
+/// Returns true if the runtime has the fault.
 pub(super) fn leaks(runtime: &RuntimeVersion) -> bool {
-    let parts = runtime
-        .version
-        .trim_start_matches('v')
-        .split(|c: char| !c.is_ascii_digit());
-    let numbers: Vec<u32> = parts.take(3).map_while(|part| part.parse().ok()).collect();
-    let is_mended = match *numbers.as_slice() {
-        [1, 7, patch] => patch >= 29,
-        [2, 0, patch] => patch >= 7,
-        [major, minor, patch] => (major, minor, patch) >= (2, 1, 5),
-        _ => false,
-    };
-    runtime.name == "containerd" && !is_mended
+    runtime.lacks_containerd_fix(&[[1, 7, 29], [2, 0, 7], [2, 1, 5]])
 }
 
 /// The error for a namespace that has no free slot.

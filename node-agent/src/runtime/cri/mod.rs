@@ -12,6 +12,7 @@ mod slots;
 pub(super) mod snapshots;
 mod streaming;
 mod termination;
+mod user_files;
 
 use super::sync_marker::SyncMarker;
 use super::{
@@ -43,6 +44,7 @@ use trireme_proto::cri::tasks::tasks_client::TasksClient;
 use trireme_proto::cri::v1 as cri;
 use trireme_proto::cri::v1::image_service_client::ImageServiceClient;
 use trireme_proto::cri::v1::runtime_service_client::RuntimeServiceClient;
+use user_files::UserFiles;
 
 /// containerd's namespace of CRI containers.
 const CONTAINERD_NAMESPACE: &str = "k8s.io";
@@ -83,6 +85,7 @@ struct OwnContainerd {
     marker: Arc<SyncMarker>,
     /// Directory of containerd's bundles.
     bundles: PathBuf,
+    user_files: Arc<UserFiles>,
 }
 
 #[derive(Default)]
@@ -139,9 +142,15 @@ impl CriRuntime {
         }
     }
 
-    /// Makes pulls and imports record which layers are synced, and removals unmount what containerd leaves in `bundles`.
-    pub(super) fn with_own_containerd(mut self, marker: Arc<SyncMarker>, bundles: PathBuf) -> Self {
-        self.own = Some(OwnContainerd { marker, bundles });
+    /// Makes pulls and imports record which layers are synced, and removals unmount what containerd leaves in `bundles`. Images are
+    /// mounted below `checks` before their first use.
+    pub(super) fn with_own_containerd(mut self, marker: Arc<SyncMarker>, bundles: PathBuf, checks: PathBuf) -> Self {
+        let user_files = UserFiles::new(self.socket.clone(), checks);
+        self.own = Some(OwnContainerd {
+            marker,
+            bundles,
+            user_files,
+        });
         self
     }
 
@@ -794,6 +803,9 @@ impl Runtime for CriRuntime {
         sandbox: &SandboxConfig,
         config: &ContainerConfig,
     ) -> Result<String, RuntimeError> {
+        if let (Some(own), Some(image_id)) = (&self.own, &config.image_id) {
+            own.user_files.check(&self.version().await?, image_id).await?;
+        }
         make_directory(&sandbox.log_directory.join(&config.name))?;
         if let Some(message) = &config.termination_message {
             termination::make_file(message).map_err(|source| RuntimeError::Io {

@@ -1,0 +1,206 @@
+//! Works around CVE-2026-47262: containerd reads an image's `/etc/passwd` and `/etc/group` without a limit, outside the pod's group.
+//!
+//! A device or a huge file there takes all memory of the node, and a FIFO blocks for ever. The agent looks at both files before
+//! the first container of each image.
+
+use super::super::{RuntimeError, RuntimeVersion};
+use super::run_tool;
+use crate::limits::{CHECKED_IMAGES_MAX, USER_FILE_LINKS_MAX, USER_FILE_MAX_BYTES};
+use crate::paths::{join_component, make_private_directory};
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::io::{self, ErrorKind};
+use std::path::{Component, Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::OnceCell;
+
+const OPERATION: &str = "checking the image";
+const FILES: [&str; 2] = ["/etc/passwd", "/etc/group"];
+
+/// Returns true if the runtime has the fault.
+fn is_affected(runtime: &RuntimeVersion) -> bool {
+    runtime.lacks_containerd_fix(&[[1, 7, 33], [2, 0, 10], [2, 1, 9], [2, 2, 5], [2, 3, 2]])
+}
+
+/// Result of an image's check, with the reason of a refusal.
+type Verdict = Result<(), String>;
+
+/// Checks the images of one containerd.
+pub(super) struct UserFiles {
+    socket: PathBuf,
+    /// Directory below which an image is mounted during its check.
+    directory: PathBuf,
+    by_image_id: Mutex<BTreeMap<String, Arc<OnceCell<Verdict>>>>,
+}
+
+impl UserFiles {
+    pub(super) fn new(socket: PathBuf, directory: PathBuf) -> Arc<Self> {
+        Arc::new(Self {
+            socket,
+            directory,
+            by_image_id: Mutex::default(),
+        })
+    }
+
+    /// Fails if the image could harm this runtime, or cannot be checked. Goes on if the caller stops waiting, so that no mount stays.
+    pub(super) async fn check(self: &Arc<Self>, runtime: &RuntimeVersion, image_id: &str) -> Result<(), RuntimeError> {
+        if !is_affected(runtime) {
+            return Ok(());
+        }
+        let (this, id) = (Arc::clone(self), image_id.to_owned());
+        let task = tokio::spawn(async move { this.cell(&id).get_or_try_init(|| this.inspect(&id)).await.cloned() });
+        task.await.map_err(failed)??.map_err(|problem| {
+            failed(format!(
+                "{problem}, which can harm containerd {} (CVE-2026-47262); put a regular file of at most {USER_FILE_MAX_BYTES} bytes there",
+                runtime.version
+            ))
+        })
+    }
+
+    fn cell(&self, id: &str) -> Arc<OnceCell<Verdict>> {
+        let mut cells = self.by_image_id.lock().unwrap_or_else(PoisonError::into_inner);
+        if cells.len() >= CHECKED_IMAGES_MAX {
+            // Cells in use stay: a second check of an image would unmount it under the first one.
+            cells.retain(|_, cell| Arc::strong_count(cell) > 1);
+        }
+        Arc::clone(cells.entry(id.to_owned()).or_default())
+    }
+
+    async fn inspect(&self, id: &str) -> Result<Verdict, RuntimeError> {
+        let place = join_component(&self.directory, id).map_err(failed)?;
+        make_private_directory(&place).map_err(failed)?;
+        let [images, mount, unmount, remove] = ["images", "mount", "unmount", "--rm"].map(OsStr::new);
+        let verdict = async {
+            run_tool(
+                &self.socket,
+                OPERATION,
+                &[images, mount, OsStr::new(id), place.as_os_str()],
+            )
+            .await?;
+            let root = place.clone();
+            tokio::task::spawn_blocking(move || check_files(&root))
+                .await
+                .map_err(failed)
+        };
+        let verdict = verdict.await;
+        // This also removes what a killed agent has left of the same image.
+        if let Err(error) = run_tool(&self.socket, OPERATION, &[images, unmount, remove, place.as_os_str()]).await {
+            tracing::warn!(id, error = error.one_line(), "cannot unmount a checked image");
+        }
+        let _ = tokio::fs::remove_dir(&place).await;
+        verdict
+    }
+}
+
+fn failed(cause: impl std::fmt::Display) -> RuntimeError {
+    RuntimeError::Failed {
+        operation: OPERATION,
+        message: cause.to_string(),
+    }
+}
+
+fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+/// Checks the image at `root`, without opening a file.
+fn check_files(root: &Path) -> Verdict {
+    FILES.into_iter().try_for_each(|name| {
+        let path = resolve(root, PathBuf::new(), Path::new(name), USER_FILE_LINKS_MAX);
+        let path = path.ok_or_else(|| format!("{name} is behind ambiguous links"))?;
+        match root.join(path).symlink_metadata() {
+            Ok(file) if !file.is_file() => Err(format!("{name} is not a regular file")),
+            Ok(file) if file.len() > USER_FILE_MAX_BYTES => Err(format!("{name} has {} bytes", file.len())),
+            Err(error) if !is_missing(&error) => Err(format!("{name} cannot be read ({error})")),
+            _ => Ok(()),
+        }
+    })
+}
+
+/// Follows `path` from the directory `at` of the image, through a chain of at most `links` links.
+///
+/// Returns `None` where containerd can arrive at another file than the kernel: for `..` after a name, and for a link to a directory
+/// that leads through another link.
+fn resolve(root: &Path, mut at: PathBuf, path: &Path, links: u32) -> Option<PathBuf> {
+    let mut parts = path.components().peekable();
+    let mut follows_name = false;
+    while let Some(part) = parts.next() {
+        match part {
+            Component::Prefix(_) | Component::CurDir => {}
+            Component::RootDir => at.clear(),
+            Component::ParentDir if follows_name => return None,
+            Component::ParentDir => {
+                at.pop();
+            }
+            Component::Normal(name) => {
+                follows_name = true;
+                match root.join(&at).join(name).read_link() {
+                    Ok(target) => {
+                        let left = links.checked_sub(1)?;
+                        at = resolve(root, at, &target, if parts.peek().is_some() { 0 } else { left })?;
+                    }
+                    Err(error) if error.kind() == ErrorKind::InvalidInput || is_missing(&error) => at.push(name),
+                    Err(_) => return None,
+                }
+            }
+        }
+    }
+    Some(at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks the image that a script makes.
+    fn verdict(script: &str) -> Verdict {
+        let root = tempfile::tempdir().unwrap();
+        let script = format!("mkdir etc store; touch store/group; mkfifo store/fifo; {script}");
+        let status = std::process::Command::new("sh")
+            .args(["-ec", &script])
+            .current_dir(&root)
+            .status();
+        assert!(status.unwrap().success(), "{script}");
+        check_files(root.path())
+    }
+
+    #[test]
+    fn usual_images_pass() {
+        for script in [
+            "rmdir etc",
+            "ln -s /store/group etc/group",
+            "ln -s ../../store/group etc/group",
+            "ln -s /dev/zero etc/group",
+            "rmdir etc; ln -s /store etc; ln -s group store/passwd",
+            &format!("truncate -s {USER_FILE_MAX_BYTES} etc/passwd"),
+        ] {
+            assert_eq!(verdict(script), Ok(()), "{script}");
+        }
+    }
+
+    #[test]
+    fn harmful_images_are_refused() {
+        for (script, expected) in [
+            ("mkfifo etc/passwd", "/etc/passwd is not a regular file"),
+            ("ln -s /store/fifo etc/group", "/etc/group is not a regular file"),
+            ("ln -s ../../store/fifo etc/group", "not a regular file"),
+            ("ln -s /missing/../store/fifo etc/group", "ambiguous"),
+            ("rmdir etc; ln -s /store other; ln -s other etc", "ambiguous"),
+            ("ln -s group etc/group", "ambiguous"),
+            (&format!("truncate -s {} etc/group", USER_FILE_MAX_BYTES + 1), "bytes"),
+        ] {
+            assert!(verdict(script).unwrap_err().contains(expected), "{script}");
+        }
+    }
+
+    #[test]
+    fn only_running_checks_stay_beyond_the_limit() {
+        let files = UserFiles::new(PathBuf::new(), PathBuf::new());
+        let running = files.cell("running");
+        for id in 0..CHECKED_IMAGES_MAX {
+            files.cell(&id.to_string());
+        }
+        assert!(Arc::ptr_eq(&running, &files.cell("running")));
+        assert_eq!(files.by_image_id.lock().unwrap().len(), 2);
+    }
+}
