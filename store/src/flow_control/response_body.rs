@@ -22,7 +22,7 @@ use crate::limits;
 #[derive(Debug, Clone)]
 struct Reservation(#[expect(dead_code, reason = "it is held, not looked at")] Option<Arc<ResponseReservation>>);
 
-/// Attaches a reservation to a response. A [`ReservedBody`] frees it after the last piece.
+/// Attaches a reservation to a response. A [`ReservedBody`] frees it once the last piece is sent.
 pub fn attach_reservation<T>(response: &mut tonic::Response<T>, reservation: ResponseReservation) {
     attach_extension(response.extensions_mut(), reservation);
 }
@@ -61,7 +61,7 @@ pub fn into_reserved<B>(mut response: Response<B>, stalled: &CancellationToken) 
     response.map(|inner| ReservedBody {
         inner,
         rest: Bytes::new(),
-        room: room.zip(guard),
+        room: room.zip(guard).map(Arc::new),
         taken,
     })
 }
@@ -79,14 +79,28 @@ async fn watch(taken: Arc<AtomicU64>, stalled: CancellationToken) {
     }
 }
 
+/// Reservation, and the task that detects a stalled client.
+type SharedRoom = Arc<(Reservation, AbortOnDropHandle<()>)>;
+
+/// A piece that keeps the reservation. HTTP/2 drops a body before it has sent the last piece, which holds the whole buffer.
+struct Piece {
+    data: Bytes,
+    _room: Option<SharedRoom>,
+}
+
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
 /// Body that is handed over in pieces and holds a reservation.
 #[derive(Debug)]
 pub struct ReservedBody<B> {
     inner: B,
     /// Rest of the last frame.
     rest: Bytes,
-    /// Reservation, and the task that detects a stalled client.
-    room: Option<(Reservation, AbortOnDropHandle<()>)>,
+    room: Option<SharedRoom>,
     /// Number of pieces handed over.
     taken: Arc<AtomicU64>,
 }
@@ -111,8 +125,12 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ReservedBody<B> {
             }
         }
         this.taken.fetch_add(1, Ordering::Relaxed);
-        let piece = this.rest.len().min(limits::RESPONSE_PIECE_BYTES);
-        Poll::Ready(Some(Ok(Frame::data(this.rest.split_to(piece)))))
+        let length = this.rest.len().min(limits::RESPONSE_PIECE_BYTES);
+        let piece = Piece {
+            data: this.rest.split_to(length),
+            _room: this.room.clone(),
+        };
+        Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(piece)))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -187,6 +205,21 @@ mod tests {
         assert!(!stalled.is_cancelled());
         tokio::time::sleep(2 * limits::RESPONSE_STALL_TIMEOUT).await;
         assert!(stalled.is_cancelled());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unsent_last_piece_keeps_the_room_and_the_check_for_a_stall() {
+        let flow_control = FlowControl::new(FlowControlLimits::of_processors(1));
+        let (bytes, stalled) = (limits::RESPONSE_PIECE_BYTES, CancellationToken::new());
+        let http = held(&flow_control, [Bytes::from(vec![7; bytes])].into());
+        let mut body = into_reserved(http, &stalled).into_body();
+        let last = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await;
+        drop(body);
+        assert_eq!(flow_control.usage().users.response_bytes, bytes as u64);
+        tokio::time::sleep(3 * limits::RESPONSE_STALL_TIMEOUT).await;
+        assert!(stalled.is_cancelled());
+        drop(last);
+        assert_eq!(flow_control.usage().users.response_bytes, 0);
     }
 
     #[tokio::test]
