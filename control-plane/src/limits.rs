@@ -157,6 +157,9 @@ pub const FRAMES_TOGETHER_BYTES: usize = 4 << 10;
 /// Approximate size of a response chunk in bytes. It can be exceeded by one object.
 pub const RESPONSE_PIECE_BYTES: usize = 64 << 10;
 
+/// Memory that a streamed list counts besides its objects, in bytes: its unsent chunks, and the state of their compression.
+pub const LIST_BUFFERS_BYTES: usize = 256 << 10;
+
 /// Shortest duration of a watch without timeout, in seconds.
 pub const WATCH_TIMEOUT_MIN_SECONDS: u64 = 1_800;
 

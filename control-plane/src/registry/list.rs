@@ -160,6 +160,12 @@ fn selected_range(ops: &'static dyn KindOps, request: &ListRequest, prefix: &str
 }
 
 impl ObjectList {
+    /// Counts the list as bulk work of the caller for whom the server reads it. Call it before the first slice.
+    pub(crate) fn counted_for(mut self, caller: &Permit) -> Self {
+        self.admission = self.registry.bulk_list_admission(caller);
+        self
+    }
+
     /// Returns the next objects, possibly none. Call it until [`end`](Self::end) returns a value.
     ///
     /// # Errors

@@ -4,8 +4,9 @@
 //! The list's metadata comes first. For a page that needs more than one slice, the continue token is not known by then
 //! and comes last. Protobuf needs the total length first, so these lists are read twice, at the same revision.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
+use axum::{body::HttpBody as _, response::Response};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use prost::{
@@ -14,20 +15,23 @@ use prost::{
 };
 use trireme_logic::{kind::KindInfo, kinds};
 use trireme_proto::api::meta::v1::ListMeta;
-use trireme_store::kv::Revision;
+use trireme_store::{
+    flow_control::{ResponseReservation, attach_reservation_http},
+    kv::Revision,
+};
 
 use super::{
-    answer::Pieces,
+    answer::{Pieces, ResponseOptions},
     envelope,
     form::{Form, meta_version},
     negotiate::{Format, Shape},
     table, yaml,
 };
 use crate::{
-    auth::RequestPermit,
+    auth::{RequestPermit, Verb},
     limits,
     registry::{
-        ListAhead, ListEnd, ObjectList, Stored,
+        ListAhead, ListEnd, ObjectList, Registry, Stored,
         large_objects::{self, Effort},
     },
     status::ApiError,
@@ -48,6 +52,8 @@ static COMPLETE: ListEnd = ListEnd {
 
 /// State of a streamed list.
 struct Writing {
+    registry: Arc<Registry>,
+    permit: RequestPermit,
     /// The objects that were not read yet. `None` if `read` has all.
     list: Option<ListAhead>,
     /// Revision of all slices.
@@ -57,6 +63,10 @@ struct Writing {
     info: &'static KindInfo,
     /// Objects that were read but not encoded yet.
     read: VecDeque<Stored>,
+    /// Rest of an object that is larger than a chunk.
+    large: Bytes,
+    /// Counts an object whose encoding is far larger than its stored form. The list reserves only the latter.
+    expansion: Option<ResponseReservation>,
     /// Start of the next chunk.
     begun: Vec<u8>,
     is_first: bool,
@@ -65,41 +75,83 @@ struct Writing {
     is_over: bool,
 }
 
-/// Starts to stream a list.
-///
-/// # Errors
-/// Those of the registry for the first slice.
-pub(super) async fn pieces(mut list: ObjectList, permit: &RequestPermit, form: Form) -> Result<Pieces, ApiError> {
-    let read: VecDeque<Stored> = list.next().await?.into();
-    let (end, rest) = (list.known_end(), list.rest_again(permit));
-    let mut writing = Writing {
-        revision: list.revision(),
-        list: Some(ListAhead::new(list)),
-        ..Writing::new(read, permit, form)
-    };
-    writing.begin(end.as_ref(), Some(rest)).await?;
-    Ok(writing.into_pieces())
+/// A request that is answered with a list.
+pub(super) struct Listing<'a> {
+    pub(super) registry: &'a Arc<Registry>,
+    pub(super) permit: &'a RequestPermit,
+    /// Kind of the items.
+    pub(super) info: &'static KindInfo,
+    pub(super) form: Form,
+    pub(super) options: ResponseOptions,
 }
 
-/// Starts to stream a list of objects that are not stored.
-///
-/// # Errors
-/// `InternalError` if an object cannot be encoded.
-pub(super) async fn pieces_of(objects: Vec<Stored>, permit: &RequestPermit, form: Form) -> Result<Pieces, ApiError> {
-    let mut writing = Writing::new(objects.into(), permit, form);
-    writing.begin(Some(&COMPLETE), None).await?;
-    Ok(writing.into_pieces())
+impl Listing<'_> {
+    /// Starts to stream a list.
+    ///
+    /// # Errors
+    /// Those of the registry for the first slice; `TooManyRequests` if the caller has too many unread responses.
+    pub(super) async fn of_stored(self, mut list: ObjectList) -> Result<Response, ApiError> {
+        let read: VecDeque<Stored> = list.next().await?.into();
+        let (end, rest) = (list.known_end(), list.rest_again(self.permit));
+        let mut writing = Writing {
+            revision: list.revision(),
+            list: Some(ListAhead::new(list)),
+            ..Writing::new(read, &self)
+        };
+        writing.begin(end.as_ref(), Some(rest)).await?;
+        self.respond(writing.into_pieces()).await
+    }
+
+    /// Starts to stream a list of objects that are not stored.
+    ///
+    /// # Errors
+    /// `TooManyRequests` if the caller has too many unread responses.
+    pub(super) async fn of_unstored(self, objects: Vec<Stored>) -> Result<Response, ApiError> {
+        let room = reserve(self.registry, self.permit, objects.iter().map(Stored::size_bytes).sum())?;
+        let mut writing = Writing::new(objects.into(), &self);
+        writing.begin(Some(&COMPLETE), None).await?;
+        let pieces = writing.into_pieces().map(move |piece| {
+            let _held = &room;
+            piece
+        });
+        let pieces: Pieces = pieces.boxed();
+        self.respond(pieces).await
+    }
+
+    /// Builds the response, with a reservation for its unsent chunks. They outlive the list's own reservation.
+    async fn respond(self, pieces: Pieces) -> Result<Response, ApiError> {
+        let mut response = self.options.in_pieces(self.form.accepted.format, pieces).await?;
+        let whole = response.body().size_hint().exact();
+        let bytes = whole.and_then(|bytes| usize::try_from(bytes).ok());
+        if let Some(room) = reserve(self.registry, self.permit, bytes.unwrap_or(limits::LIST_BUFFERS_BYTES))? {
+            attach_reservation_http(&mut response, room);
+        }
+        Ok(response)
+    }
+}
+
+/// Reserves memory beside the slices of a list. A read does not use their level, which lists fill while they take turns.
+fn reserve(registry: &Registry, permit: &RequestPermit, bytes: usize) -> Result<Option<ResponseReservation>, ApiError> {
+    if permit.request().verb() == Verb::DeleteCollection {
+        registry.room(permit, bytes)
+    } else {
+        registry.room_of_caller(permit.identity(), bytes)
+    }
 }
 
 impl Writing {
-    fn new(read: VecDeque<Stored>, permit: &RequestPermit, form: Form) -> Self {
+    fn new(read: VecDeque<Stored>, listing: &Listing<'_>) -> Self {
         Self {
+            registry: Arc::clone(listing.registry),
+            permit: listing.permit.clone(),
             list: None,
             revision: 0,
-            effort: form.effort(permit),
-            form,
-            info: permit.request().kind(),
+            effort: listing.form.effort(listing.permit),
+            form: listing.form.clone(),
+            info: listing.info,
             read,
+            large: Bytes::new(),
+            expansion: None,
             begun: Vec::new(),
             is_first: true,
             is_told: false,
@@ -146,6 +198,19 @@ impl Writing {
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, ApiError> {
+        if self.large.is_empty() {
+            (self.large, self.expansion) = (Bytes::new(), None);
+            match self.encode_more().await? {
+                Some(large) if large.len() > limits::RESPONSE_PIECE_BYTES => self.large = large,
+                piece => return Ok(piece),
+            }
+        }
+        // A slice would keep the whole buffer after its reservation has ended.
+        let length = self.large.len().min(limits::RESPONSE_PIECE_BYTES);
+        Ok(Some(Bytes::copy_from_slice(&self.large.split_to(length))))
+    }
+
+    async fn encode_more(&mut self) -> Result<Option<Bytes>, ApiError> {
         let mut piece = Vec::with_capacity(limits::RESPONSE_PIECE_BYTES + SPARE_BYTES);
         piece.append(&mut self.begun);
         while piece.len() < limits::RESPONSE_PIECE_BYTES && !self.is_over {
@@ -154,6 +219,9 @@ impl Writing {
                 let object_bytes = stored.size_bytes();
                 let encode = move || Self::write(&form, &stored, is_first, &mut piece).map(|()| piece);
                 piece = large_objects::encode(self.effort, object_bytes, encode).await?;
+                if piece.len() > 2 * (object_bytes + limits::RESPONSE_PIECE_BYTES) {
+                    self.expansion = reserve(&self.registry, &self.permit, piece.len())?;
+                }
             } else if self.end().is_none() && !piece.is_empty() {
                 // Send what is ready before waiting for more.
                 break;

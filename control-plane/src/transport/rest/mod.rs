@@ -37,6 +37,7 @@ use trireme_proto::v1::ResourceRef;
 use self::{
     answer::ResponseOptions,
     form::{Form, Include, Shown},
+    list::Listing,
     negotiate::{Accepted, AnswerOf, Format},
     path::Place,
     query::{ListOptions, WatchOptions},
@@ -220,12 +221,20 @@ impl RestService {
 
     async fn list(&self, asked: &Asked<'_>) -> Result<Response, ApiError> {
         let form = self.form(asked, AnswerOf::Range)?;
-        let format = form.accepted.format;
         let request = list_request(asked, ListOptions::of_list(&asked.query)?)?;
         let ops = asked.permit.request().ops();
         let list = self.registry.list_in_slices(&asked.permit, ops, &request)?;
-        let pieces = list::pieces(list, &asked.permit, form).await?;
-        asked.response_options.in_pieces(format, pieces).await
+        self.listing(asked, form).of_stored(list).await
+    }
+
+    fn listing<'a>(&'a self, asked: &'a Asked<'_>, form: Form) -> Listing<'a> {
+        Listing {
+            registry: &self.registry,
+            permit: &asked.permit,
+            info: asked.permit.request().kind(),
+            form,
+            options: asked.response_options,
+        }
     }
 
     /// Serves objects of `metrics.k8s.io`.
@@ -235,9 +244,7 @@ impl RestService {
         let selection = list_request(asked, ListOptions::selectors(&asked.query))?.selection;
         let found = read_metrics(&self.registry, &*self.metrics, &asked.permit, &selection).await?;
         if is_list {
-            let format = form.accepted.format;
-            let pieces = list::pieces_of(found, &asked.permit, form).await?;
-            return asked.response_options.in_pieces(format, pieces).await;
+            return self.listing(asked, form).of_unstored(found).await;
         }
         let object = found.into_iter().next();
         let outcome = Outcome::Object(object.ok_or_else(|| ApiError::internal("a get found nothing"))?);

@@ -22,7 +22,7 @@ use super::{
     body::{self, Document},
     body_format, envelope,
     form::Form,
-    list, list_request,
+    list_request,
     negotiate::{Accepted, AnswerOf, Format, PatchForm},
     query::{self, ListOptions, Query, WriteOptions, WriteVerb},
     require_post, yaml,
@@ -210,14 +210,12 @@ impl RestService {
 
     pub(super) async fn delete_collection(&self, asked: &Asked<'_>, body: &mut Body) -> Result<Response, ApiError> {
         let form = self.form(asked, AnswerOf::Range)?;
-        let format = form.accepted.format;
         let (options, _) = delete_options(&self.registry, asked, body).await?;
         let range = list_request(asked, ListOptions::selectors(&asked.query))?;
         let (registry, permit) = (&self.registry, &asked.permit);
         let ops = permit.request().ops();
         let found = registry.delete_collection(permit, ops, &range, &options).await?;
-        let pieces = list::pieces(found, permit, form).await?;
-        asked.response_options.in_pieces(format, pieces).await
+        self.listing(asked, form).of_stored(found).await
     }
 
     /// Binds the pod with the name of a `Binding`.

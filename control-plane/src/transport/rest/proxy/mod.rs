@@ -58,7 +58,7 @@ impl RestService {
         }
         let end = permit.end(self.environment().now());
         if let ProxyTarget::Agent(node) = &target
-            && let Some(answer) = self.document_of_node(node, parts, path.rest).await
+            && let Some(answer) = self.document_of_node(node, &permit, parts, path.rest).await
         {
             return Ok(answer?.map(|body| until(body, &end)));
         }

@@ -1,19 +1,23 @@
 //! Documents of a node that this server has: its pods, and their logs.
 
-use axum::{body::Body, response::Response};
-use http::{HeaderValue, Method, header, request::Parts};
+use axum::response::Response;
+use http::{Method, request::Parts};
 use trireme_logic::{kind::Kind, object::ObjectKey};
 use trireme_proto::api::core::v1::Pod;
 
 use crate::{
     admission::ops_of,
-    auth::{Permit, Subresource},
+    auth::{Permit, RequestPermit, Subresource},
     handlers::PodOnNode,
     registry::{ListRequest, ReadFrom, Selection},
     status::ApiError,
     transport::rest::{
         RestService,
+        answer::ResponseOptions,
+        form::{Form, Include},
+        list::Listing,
         logs::{log_answer, log_pieces},
+        negotiate::{Accepted, Format, Shape},
         path::ProxiedPath,
         query::Query,
     },
@@ -38,13 +42,14 @@ impl RestService {
     pub(super) async fn document_of_node(
         &self,
         node: &str,
+        caller: &RequestPermit,
         parts: &Parts,
         path: &str,
     ) -> Option<Result<Response, ApiError>> {
         let permit = Permit::system("proxy", None);
         let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
         match segments.as_slice() {
-            ["pods"] => Some(self.pods_of_node(node, &permit).await),
+            ["pods"] => Some(self.pods_of_node(node, &permit, caller, parts).await),
             ["containerLogs", namespace, pod, container] => {
                 let key = ObjectKey::new(*namespace, *pod);
                 Some(self.log_of_node(node, &permit, &key, container, parts).await)
@@ -53,7 +58,13 @@ impl RestService {
         }
     }
 
-    async fn pods_of_node(&self, node: &str, permit: &Permit) -> Result<Response, ApiError> {
+    async fn pods_of_node(
+        &self,
+        node: &str,
+        permit: &Permit,
+        caller: &RequestPermit,
+        parts: &Parts,
+    ) -> Result<Response, ApiError> {
         let request = ListRequest {
             namespace: String::new(),
             selection: Selection::parse(&Pod::INFO, "", &format!("spec.nodeName={node}"))?,
@@ -61,19 +72,23 @@ impl RestService {
             continue_token: String::new(),
             from: ReadFrom::Anything,
         };
-        let page = self.registry.list(permit, ops_of("", "pods"), &request).await?;
-        let mut text = br#"{"kind":"PodList","apiVersion":"v1","metadata":{},"items":["#.to_vec();
-        for (index, pod) in page.items.iter().enumerate() {
-            if index > 0 {
-                text.push(b',');
-            }
-            pod.write_json_in_list(&mut text)?;
-        }
-        text.extend_from_slice(b"]}\n");
-        let mut response = Response::new(Body::from(text));
-        let json = HeaderValue::from_static("application/json");
-        response.headers_mut().insert(header::CONTENT_TYPE, json);
-        Ok(response)
+        let list = self.registry.list_in_slices(permit, ops_of("", "pods"), &request)?;
+        let form = Form {
+            accepted: Accepted {
+                format: Format::Json,
+                shape: Shape::Object,
+            },
+            include: Include::None,
+            environment: self.environment().clone(),
+        };
+        let listing = Listing {
+            registry: &self.registry,
+            permit: caller,
+            info: ops_of("", "pods").info(),
+            form,
+            options: ResponseOptions::of(parts, &Query::default()),
+        };
+        listing.of_stored(list.counted_for(caller)).await
     }
 
     async fn log_of_node(

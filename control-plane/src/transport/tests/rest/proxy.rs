@@ -296,3 +296,25 @@ async fn a_node_tells_its_pods_and_their_logs() {
         400
     );
 }
+
+#[tokio::test]
+async fn lists_count_with_the_size_of_their_encoding() {
+    let server = server_with_service().await;
+    let admin = Http::admin(&server);
+    // JSON needs six bytes for each of these characters.
+    let note = "\u{1}".repeat(200_000);
+    let mut large = pod("large");
+    large["metadata"]["annotations"] = json!({"note": note});
+    large["spec"]["nodeName"] = json!("n1");
+    admin.post(PODS, &large).await.good();
+    let targets = [PODS, "/api/v1/nodes/n1/proxy/pods"];
+    for target in targets {
+        let pods = admin.get(target).await.good().json();
+        assert_eq!(pods["items"][0]["metadata"]["annotations"]["note"], note);
+    }
+    let flow_control = trireme_store::kv::Kv::flow_control(&*server.kv).expect("this store has flow control");
+    flow_control.limit_responses([25 << 20, 1 << 20, 25 << 20]);
+    for target in targets {
+        assert_eq!(admin.get(target).await.code, 429, "{target}");
+    }
+}
