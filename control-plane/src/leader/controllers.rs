@@ -286,6 +286,7 @@ impl Driver {
         let registry = &self.context.registry;
         writes.iter().any(|write| {
             matches!(write, Write::Create(object) if registry.waits_for_webhooks(&**object))
+                || matches!(write, Write::Scale { info, key, .. } if registry.scale_waits_for_webhooks(info, key))
                 || matches!(write, Write::Migrate(info) if info.is_custom())
         })
     }

@@ -1,7 +1,8 @@
 //! Steps of a write that may wait: webhooks change the object before it is validated, and are asked again before it is stored.
 //!
 //! Nothing foreign stops the house. Nodes, servers and the leader's loops write without webhooks, except for objects that a loop
-//! makes from the template of a user: a rule for pods would have no effect if it did not hold for those of a deployment.
+//! makes from the template of a user: a rule for pods would have no effect if it did not hold for those of a deployment. The
+//! same holds for the sizes that an autoscaler sets.
 
 use std::sync::Arc;
 
@@ -64,6 +65,15 @@ impl Registry {
             })
     }
 
+    /// Returns true if a loop has to wait for webhooks when it scales this object.
+    pub(crate) fn scale_waits_for_webhooks(&self, info: &KindInfo, key: &ObjectKey) -> bool {
+        let (Some(ops), Some(rules)) = (kinds::ops_of(info), self.admission_rules.known()) else {
+            return false;
+        };
+        let (_, resources) = resources_of(ops);
+        rules.concern(&without_labels(Operation::Update, &resources, Subresource::Scale, key))
+    }
+
     /// Returns the reviewer of a request; `None` if the rules of none select it.
     pub(super) async fn reviewer<'a>(
         &'a self,
@@ -73,7 +83,7 @@ impl Registry {
         key: &ObjectKey,
         dry_run: bool,
     ) -> Result<Option<Reviewer<'a>>, ApiError> {
-        if !is_reviewed(permit, operation, ops.info()) {
+        if !is_reviewed(permit, operation, ops.info(), part) {
             return Ok(None);
         }
         let rules = self.admission_rules.rules().await?;
@@ -230,10 +240,11 @@ impl Registry {
 }
 
 /// Returns true if webhooks can apply to such a request at all.
-fn is_reviewed(permit: &Permit, operation: Operation, info: &KindInfo) -> bool {
+fn is_reviewed(permit: &Permit, operation: Operation, info: &KindInfo, part: Subresource) -> bool {
     let is_possible = match (permit.request_info(), permit.identity().role()) {
         (Some(_), Role::Admin | Role::User | Role::Anonymous) => true,
         (Some(_), Role::Server | Role::Node | Role::System) => false,
+        (None, _) if part == Subresource::Scale => permit.is_system(),
         (None, _) => permit.is_system() && operation == Operation::Create && is_from_template(info),
     };
     is_possible && !is_exempt(info)

@@ -1,9 +1,10 @@
 //! Tests the work that must continue while a webhook does not answer.
 
 use serde_json::json;
-use trireme_logic::admission::Operation;
+use trireme_logic::{admission::Operation, testing::mk_deployment};
 use trireme_proto::api::{
     admissionregistration::v1::ValidatingWebhookConfiguration,
+    autoscaling::v1::Scale,
     coordination::v1::Lease,
     core::v1::{Node, Secret},
     resource::v1::ResourceClaim,
@@ -88,4 +89,19 @@ async fn requests_of_users_wait_for_webhooks_and_those_of_servers_do_not() {
     assert!(waits(Subject::Admin).await);
     assert!(!waits(Subject::Server("s1".to_owned())).await);
     assert!(!waits(Subject::Node("n1".to_owned())).await);
+}
+
+#[tokio::test]
+async fn an_autoscaler_waits_for_webhooks() {
+    let harness = harness_with_dead_webhook().await;
+    harness
+        .create(mk_deployment("default", "web", 1))
+        .await
+        .expect("created");
+    let (registry, ops, key) = (&harness.registry, ops_of("apps", "deployments"), in_default("web"));
+    assert!(registry.scale_waits_for_webhooks(ops.info(), &key));
+    let scaled = registry
+        .update_scale(&system(), ops, &key, &Scale::default(), false)
+        .await;
+    assert_eq!(reason(scaled), Reason::WebhookFailed);
 }
