@@ -587,6 +587,9 @@ pub const CALLER_COUNTERS: usize = 256;
 /// Maximum number of watches of one user, or of the accounts of one namespace, that are starting or have unsent data. Further ones
 /// are refused.
 pub const UNREAD_WATCHES_MAX: usize = 256;
+
+/// Size of a shared event above which it counts as unsent data of each tenant that has not read it, in bytes.
+pub const SHARED_EVENT_UNCOUNTED_BYTES: usize = 64 << 10;
 /// Estimated memory of a watch without selectors, in bytes.
 pub const WATCH_BYTES: usize = 16 << 10;
 /// Estimated memory of a parsed selector for each byte of its text.

@@ -33,7 +33,7 @@ pub(crate) const OPEN_WATCHES_BYTES: Shares = Shares::new(512 << 20, 8 << 20, 24
     .growing()
     .reserving(128 << 10, 256);
 
-/// Unsent data of these watches that other watches do not share, in bytes. A watch whose next event does not fit ends.
+/// Unsent data of these watches in bytes, without small shared events. A watch whose next event does not fit ends.
 pub(crate) const UNREAD_WATCHES_BYTES: Shares = Shares::new(256 << 20, 10 << 20, 24 << 20)
     .growing()
     .reserving(64 << 10, 256);

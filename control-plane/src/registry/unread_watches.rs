@@ -1,10 +1,13 @@
 //! Limits the watches whose client does not read (invariant I9).
 //!
 //! Each of them holds a slice of objects and their encoding. A user with too many cannot start further ones. Running watches go on,
-//! unless their unshared data, such as tables, exceeds a limit in bytes.
+//! unless their tables, large events and other unshared data exceed a limit in bytes.
 //! Idle watches hold memory, too, so all open ones have a larger limit.
 
-use std::sync::{Arc, Weak};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError, Weak},
+};
 
 use bytes::Bytes;
 use futures::{
@@ -16,7 +19,7 @@ use super::{Registry, Selection};
 use crate::{
     auth::{Budget, CallerBudgets, Identity, Role, Slot, tenant_of},
     limits::{
-        BODY_RETRY, SELECTOR_BYTES_A_BYTE, UNREAD_WATCHES_MAX, WATCH_BYTES,
+        BODY_RETRY, SELECTOR_BYTES_A_BYTE, SHARED_EVENT_UNCOUNTED_BYTES, UNREAD_WATCHES_MAX, WATCH_BYTES,
         scaled::{OPEN_WATCHES_BYTES, UNREAD_WATCHES_BYTES},
     },
     status::ApiError,
@@ -28,8 +31,29 @@ pub(super) struct UnreadWatches {
     unread: CallerBudgets,
     /// Estimated memory of all open watches.
     open: CallerBudgets,
-    /// Bytes of unsent pieces that watches do not share.
+    /// Bytes of unsent pieces that watches do not share, and of those in `large`.
     unshared: CallerBudgets,
+    large: Arc<LargeEvents>,
+}
+
+/// Slots of large shared events that are not sent yet, by the addresses of the budget and of the event.
+///
+/// An unread event stays in memory after the cache has dropped it. So it counts once for each tenant.
+#[derive(Default)]
+struct LargeEvents(Mutex<BTreeMap<(usize, usize), Weak<Slot>>>);
+
+impl LargeEvents {
+    fn slot(&self, budget: &Arc<Budget>, event: &[u8]) -> Option<Arc<Slot>> {
+        let key = (Arc::as_ptr(budget).addr(), event.as_ptr().addr());
+        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(slot) = slots.get(&key).and_then(Weak::upgrade) {
+            return Some(slot);
+        }
+        let slot = Arc::new(budget.slot_of(event.len())?);
+        slots.retain(|_, slot| slot.strong_count() > 0);
+        slots.insert(key, Arc::downgrade(&slot));
+        Some(slot)
+    }
 }
 
 /// Permission to start one watch.
@@ -38,6 +62,7 @@ pub(crate) struct WatchTicket(Option<CountedWatch>);
 struct CountedWatch {
     budget: Arc<Budget>,
     unshared: Arc<Budget>,
+    large: Arc<LargeEvents>,
     /// Counts the watch until its stream is first read from.
     starting: Option<Arc<Slot>>,
     /// The slot that the unsent pieces of the watch share.
@@ -51,6 +76,7 @@ impl Default for UnreadWatches {
             unread: CallerBudgets::new(UNREAD_WATCHES_MAX, Some(usize::MAX)),
             open: CallerBudgets::scaled(OPEN_WATCHES_BYTES),
             unshared: CallerBudgets::scaled(UNREAD_WATCHES_BYTES),
+            large: Arc::default(),
         }
     }
 }
@@ -72,6 +98,7 @@ impl UnreadWatches {
         Ok(WatchTicket(Some(CountedWatch {
             budget,
             unshared: self.unshared.of(tenant.as_str()),
+            large: Arc::clone(&self.large),
             slot: Arc::downgrade(&slot),
             starting: Some(slot),
             _memory: memory,
@@ -125,6 +152,8 @@ impl CountedWatch {
         // One write can wake thousands of idle watches.
         if bytes.is_unique() {
             bytes = Arc::new(self.unshared.slot_of(bytes.len())?).held_by(bytes);
+        } else if bytes.len() > SHARED_EVENT_UNCOUNTED_BYTES {
+            bytes = self.large.slot(&self.unshared, &bytes)?.held_by(bytes);
         }
         let slot = self
             .slot
@@ -169,6 +198,27 @@ mod tests {
         assert!(first(shared.clone()).await.is_some());
         drop(held);
         assert!(first(shared).await.is_some());
+    }
+
+    #[test]
+    fn a_large_shared_event_counts_once_for_each_tenant() {
+        let watches = UnreadWatches::default();
+        let send = |user: &str, event: &Bytes| {
+            let ticket = watches.ticket(user, 0).expect("there is room");
+            ticket.0.expect("it is counted").marked(event.clone())
+        };
+        let bytes = SHARED_EVENT_UNCOUNTED_BYTES + 1;
+        let (first, second) = (Bytes::from(vec![1; bytes]), Bytes::from(vec![2; bytes]));
+        let budget = watches.unshared.of("ann");
+        let _others = budget
+            .slot_of(UNREAD_WATCHES_BYTES.each.now() - bytes)
+            .expect("there is room");
+        let held = [send("ann", &first), send("ann", &first)];
+        assert!(held.iter().all(Option::is_some));
+        assert!(send("ann", &second).is_none());
+        let _of_bob = send("bob", &first).expect("there is room");
+        drop(held);
+        assert!(send("ann", &second).is_some());
     }
 
     #[tokio::test]
