@@ -25,7 +25,7 @@ use super::{
     list_request,
     negotiate::{Accepted, AnswerOf, Format, PatchForm},
     query::{self, ListOptions, Query, WriteOptions, WriteVerb},
-    require_post, yaml,
+    require_post,
 };
 use crate::{
     admission::{Decoded, Validation},
@@ -155,8 +155,9 @@ impl RestService {
         let answer = answer_review(identity, namespace, review, &self.tokens, now).await?;
         let format = Accepted::negotiate_whole(&text(&parts.headers, header::ACCEPT))?;
         let bytes = review_bytes(&*answer, format)?;
-        let room = self.registry.room_of_caller(identity, bytes.len())?;
-        let mut response = ResponseOptions::of(parts, query).whole(StatusCode::CREATED, format, bytes)?;
+        let options = ResponseOptions::of(parts, query);
+        let mut response = created(Effort::of_caller(identity), options, format, bytes).await?;
+        let room = self.registry.room_of_caller(identity, size_bytes(&response))?;
         if let Some(room) = room {
             attach_reservation_http(&mut response, room);
         }
@@ -176,8 +177,8 @@ impl RestService {
         let token = self.tokens.create_for(&asked.permit, request).await?;
         let format = Accepted::of_failure(&text(&asked.parts.headers, header::ACCEPT));
         let bytes = review_bytes(&token, format)?;
-        let room = self.registry.room(&asked.permit, bytes.len())?;
-        let mut response = asked.response_options.whole(StatusCode::CREATED, format, bytes)?;
+        let mut response = created(Effort::of(&asked.permit), asked.response_options, format, bytes).await?;
+        let room = self.registry.room(&asked.permit, size_bytes(&response))?;
         if let Some(room) = room {
             attach_reservation_http(&mut response, room);
         }
@@ -277,12 +278,31 @@ impl RestService {
     }
 }
 
+/// Builds the response of a review. Indentation can make it many times larger than `bytes`.
+async fn created(
+    mut effort: Effort,
+    options: ResponseOptions,
+    format: Format,
+    bytes: Vec<u8>,
+) -> Result<Response, ApiError> {
+    effort.is_slow = format == Format::Yaml;
+    let length = bytes.len();
+    large_objects::encode(effort, length, move || {
+        options.whole(StatusCode::CREATED, format, bytes)
+    })
+    .await
+}
+
+fn size_bytes(response: &Response) -> usize {
+    usize::try_from(hyper::body::Body::size_hint(response.body()).lower()).unwrap_or(usize::MAX)
+}
+
 fn review_bytes(review: &dyn Object, format: Format) -> Result<Vec<u8>, ApiError> {
     let info = review.info();
     let no_json = |error| ApiError::internal("a review has no JSON").context(error);
     match format {
-        Format::Json => review.to_json().map_err(no_json),
-        Format::Yaml => Ok(yaml::write(&review.to_json().map_err(no_json)?)?.into_bytes()),
+        // `ResponseOptions::whole` converts it to YAML.
+        Format::Json | Format::Yaml => review.to_json().map_err(no_json),
         Format::Protobuf => Ok(envelope::wrap(
             &kinds::api_version(info),
             info.kind,

@@ -99,3 +99,18 @@ async fn a_large_answer_that_nobody_takes_holds_up_nobody() {
     let list: Value = serde_json::from_slice(&last).expect("JSON");
     assert_eq!(list["items"].as_array().expect("items").len(), 8);
 }
+
+#[tokio::test]
+async fn a_review_counts_with_its_indentation() {
+    let server = TestServer::start().await;
+    let admin = Http::admin(&server);
+    let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+    let review = json!({"spec": {"groups": vec!["a"; 3_000], "resourceAttributes": {"verb": "get"}}});
+    let headers = [("content-type", JSON), ("accept", "application/yaml")];
+    let reply = admin.ask(Method::POST, path, &headers, review.to_string()).await;
+    assert_eq!(read_yaml(&reply.good().text())["kind"], "SubjectAccessReview");
+    let flow_control = trireme_store::kv::Kv::flow_control(&*server.kv).expect("this store has flow control");
+    flow_control.limit_responses([25 << 20, 0, 25 << 20]);
+    admin.post(path, &review).await.good();
+    assert_eq!(admin.post(&format!("{path}?pretty=true"), &review).await.code, 429);
+}
