@@ -108,6 +108,22 @@ fn check_services(state_of: fn(NetworkState) -> NetworkState, address_of: fn(IpA
 }
 
 #[test]
+fn source_ranges_do_not_drop_replies_to_the_node() {
+    let Some(lab) = Lab::new() else { return };
+    let mut service = cases::service([cases::endpoint(B)]);
+    service.ports[0].protocol = "UDP".into();
+    service.load_balancer_ips = vec![NODE.into()];
+    service.source_ranges = vec!["10.9.0.0/16".into()];
+    let mut plan = cases::plan(&cases::state([service]));
+    write_plan(&lab, plan.tables_mut());
+    let socket = lab.node.run(|| UdpSocket::bind((address(NODE), cases::PORT)).unwrap());
+    socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    let server = SocketAddr::new(address(OUTSIDE), cases::POD_PORT);
+    socket.send_to(b"?", server).unwrap();
+    assert_eq!(socket.recv_from(&mut [0; 64]).unwrap().1, server);
+}
+
+#[test]
 fn sctp_services_reach_their_pods() {
     let Some(lab) = Lab::new() else { return };
     let mut service = cases::service([B, C].map(cases::endpoint));

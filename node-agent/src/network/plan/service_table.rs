@@ -742,7 +742,11 @@ fn client_rules() -> Vec<Rule> {
         set: "clients".to_owned(),
         is_negated: true,
     };
-    vec![Rule::new([front_in("restricted"), is_stranger], Action::Drop).comment("not in loadBalancerSourceRanges")]
+    vec![
+        // The node and its pods also open connections from the address and the ports of a load balancer.
+        Rule::new([Match::KnownConnection], Action::Return),
+        Rule::new([front_in("restricted"), is_stranger], Action::Drop).comment("not in loadBalancerSourceRanges"),
+    ]
 }
 
 /// Writes the chains that bring DNS queries to the agent. Returns the rules that keep answered queries from other nodes.
