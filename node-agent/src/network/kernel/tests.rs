@@ -407,6 +407,26 @@ fn link_local_source_addresses_of_pods_are_dropped() {
 }
 
 #[test]
+fn broadcasts_of_strangers_do_not_reach_the_tunnel() {
+    const TUNNEL: u16 = 8472;
+    const OTHER_NODE: &str = "10.77.0.2";
+    let Some(lab) = Lab::new() else { return };
+    let mut plan = ServicePlan::new("here", TABLE_NAME).guard_tunnel(TUNNEL);
+    plan.update(&cases::state([]), &all_changes(), &BTreeSet::from([address(NODE)]));
+    write_plan(&lab, plan.tables_mut());
+    let receiver = lab.node.run(|| UdpSocket::bind(("0.0.0.0", TUNNEL)).unwrap());
+    receiver.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    lab.elsewhere.run(|| {
+        for (from, to) in [(OUTSIDE, "10.77.0.255"), (OTHER_NODE, NODE)] {
+            let socket = UdpSocket::bind((from, 0)).unwrap();
+            socket.set_broadcast(true).unwrap();
+            socket.send_to(b"?", (to, TUNNEL)).unwrap();
+        }
+    });
+    assert_eq!(receiver.recv_from(&mut [0]).unwrap().1.ip(), address(OTHER_NODE));
+}
+
+#[test]
 fn flows_are_listed_and_ended() {
     let Some(lab) = Lab::new() else { return };
     let mut service = cases::service([cases::endpoint(B)]);

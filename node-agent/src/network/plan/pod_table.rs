@@ -114,6 +114,15 @@ impl PodPlan {
                 };
                 let rule = Rule::new([Match::FromPod, link_local], Action::Drop);
                 rules.push(rule.comment("replies would fill the table of neighbours"));
+            } else {
+                // The kernel looks up no route for a broadcast from one of these addresses.
+                let unspecified = Match::Range {
+                    field: Field::Source,
+                    range: AddressRange::single(Ipv4Addr::UNSPECIFIED.into()).widen(8),
+                    is_negated: false,
+                };
+                let rule = Rule::new([Match::FromPod, unspecified], Action::Drop);
+                rules.push(rule.comment("policies know pods by their addresses"));
             }
             family.table.set_chain("sources", Some(base), rules);
         }

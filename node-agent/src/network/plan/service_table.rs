@@ -649,6 +649,7 @@ impl FamilyTable {
             let rules = [tunnel_rules(&shape, hook), refuse_rules(&shape, hook)].concat();
             table.set_chain(name, base(filter, hook, PRIORITY_REFUSE), rules);
         }
+        write_tunnel_chain(table, &shape);
         let undelivered = shape.dns_addresses.iter().map(|address| {
             let rule = Rule::new([Match::Undelivered(*address)], Action::Drop);
             rule.comment("while the agent restarts, DNS clients must ask again, not give up")
@@ -933,6 +934,27 @@ fn tunnel_rules(shape: &Shape, hook: Hook) -> Vec<Rule> {
         Rule::new(matches, Action::Drop).comment("only nodes use the tunnel")
     });
     rules.collect()
+}
+
+/// Writes the chain that guards the tunnel's socket. That also gets broadcasts and multicasts, which [`tunnel_rules`] let pass.
+fn write_tunnel_chain(table: &mut Table, shape: &Shape) {
+    let Some(port) = shape.tunnel_port else {
+        table.remove_chain("tunnel-input");
+        return;
+    };
+    let is_stranger = Match::In {
+        key: vec![Field::Source],
+        set: "nodes".to_owned(),
+        is_negated: true,
+    };
+    let matches = [Match::Protocol(Protocol::Udp), Match::Ports(port, port), is_stranger];
+    let rule = Rule::new(matches, Action::Drop).comment("only nodes use the tunnel");
+    let base = Base {
+        kind: BaseKind::Filter,
+        hook: Hook::Input,
+        priority: PRIORITY_REFUSE,
+    };
+    table.set_chain("tunnel-input", Some(base), vec![rule]);
 }
 
 /// Ends packets for services that were not redirected, and those of connections to former pods.
