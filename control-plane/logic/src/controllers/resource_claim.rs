@@ -199,6 +199,10 @@ fn settle(world: &World, claim: &ResourceClaim) -> Option<Write> {
             grace_period_seconds: None,
         });
     }
+    if status.allocation.is_none() && !owners::is_terminating(claim) {
+        // kube-scheduler adds the finalizer first, and the allocation in a second write.
+        return None;
+    }
     let changed = with_finalizer(claim, PROTECTION, status.allocation.is_some())?;
     Some(Write::UpdateOwnership(Box::new(changed)))
 }
@@ -263,6 +267,21 @@ mod tests {
         let mut pod = mk_pod("default", name);
         pod.spec.get_or_insert_default().resource_claims = claims.unwrap_or_default().resource_claims;
         pod
+    }
+
+    #[test]
+    fn a_claim_without_devices_keeps_its_finalizer_until_it_is_deleted() {
+        let mut harness = cluster(0);
+        let request = json!({"name": "r", "exactly": {"deviceClassName": "gpu"}});
+        harness.create(decoded::<ResourceClaim>(&json!({
+            "metadata": {"name": "gpu", "namespace": "default", "finalizers": [PROTECTION]},
+            "spec": {"devices": {"requests": [request]}}})));
+        harness.settle();
+        let claim = harness.get::<ResourceClaim>("default", "gpu");
+        assert_eq!(metadata_of(claim).finalizers, [PROTECTION]);
+        harness.delete::<ResourceClaim>("default", "gpu", None);
+        harness.settle();
+        assert!(harness.list::<ResourceClaim>().is_empty());
     }
 
     #[test]
