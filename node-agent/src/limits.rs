@@ -331,6 +331,8 @@ pub(crate) const TERMINATION_MESSAGE_MAX_BYTES: u64 = 4096;
 pub(crate) const TERMINATION_LOG_MAX_BYTES: usize = 2048;
 /// Bytes read from the end of a log file for this, including the time and stream of each line.
 pub(crate) const TERMINATION_LOG_READ_BYTES: u64 = 16 * 1024;
+/// Number of responses with a status 1xx that a probe or a hook skips.
+pub(crate) const PROBE_INTERIM_RESPONSES_MAX: usize = 32;
 /// Timeout for a shim to report the start of its command.
 pub(crate) const SHIM_START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the agent's containerd to respond on its socket.

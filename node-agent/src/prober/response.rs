@@ -2,6 +2,7 @@
 //!
 //! The body is read although nothing depends on it. A connection that is closed earlier makes the program's next write fail.
 
+use crate::limits::PROBE_INTERIM_RESPONSES_MAX;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
@@ -25,11 +26,18 @@ impl Response {
     /// Fails if the connection breaks before the status has arrived.
     pub(super) async fn read(mut stream: impl AsyncRead + Unpin) -> io::Result<Self> {
         let mut response = Self::default();
+        let mut interim_count = 0;
         while !response.is_enough() {
             match stream.read_buf(&mut response.0).await {
                 Err(error) if response.status().is_none() => return Err(error),
                 Ok(0) | Err(_) => break,
                 Ok(_) => {}
+            }
+            while interim_count < PROBE_INTERIM_RESPONSES_MAX
+                && let Some(rest) = response.after_interim()
+            {
+                response = rest;
+                interim_count += 1;
             }
         }
         Ok(response)
@@ -61,6 +69,12 @@ impl Response {
             end += line.len();
             is_blank(line).then(|| &self.0[end..])
         })
+    }
+
+    /// Returns the bytes after a complete interim response, such as `103 Early Hints`.
+    fn after_interim(&self) -> Option<Self> {
+        self.status().filter(|status| matches!(status, 100 | 102..200))?;
+        Some(Self(self.body()?.to_vec()))
     }
 
     fn is_enough(&self) -> bool {
@@ -110,6 +124,19 @@ mod tests {
             "HTTP/1.1 204 No Content\r\n\r\n",
         ] {
             assert_eq!(String::from_utf8(read_from(text, 1).await.0).unwrap(), text);
+        }
+    }
+
+    #[tokio::test]
+    async fn interim_responses_are_skipped() {
+        for (count, status) in [
+            (PROBE_INTERIM_RESPONSES_MAX, 204),
+            (PROBE_INTERIM_RESPONSES_MAX + 1, 103),
+        ] {
+            let text = "HTTP/1.1 103 Early Hints\r\n\r\n".repeat(count) + "HTTP/1.1 204 No Content\r\n\r\n";
+            for piece_bytes in [7, 1024] {
+                assert_eq!(read_from(&text, piece_bytes).await.status(), Some(status));
+            }
         }
     }
 
