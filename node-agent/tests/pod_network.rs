@@ -82,6 +82,7 @@ fn a_pod_cannot_fill_the_table_of_neighbours() {
     transfer(&host.namespace, &pod.namespace, own);
     let neighbours = host.namespace.command("ip -4 neighbour");
     assert_eq!(neighbours.lines().count(), 1, "{neighbours}");
+    assert!(neighbours.contains("PERMANENT"), "{neighbours}");
     let of_loopback = pod.namespace.command("ip neighbour show 10.8.0.2");
     assert!(!of_loopback.contains("lladdr"), "{of_loopback}");
 }

@@ -221,6 +221,14 @@ fn configure(
         .set_alias(host.index, &record.to_string())
         .map_err(doing("recording the pod's addresses"))?;
     let hardware_address = namespace.run(|| configure_inside(attachment, &addresses, has_ipv6))?;
+    if let Ok(hardware) = <[u8; 6]>::try_from(hardware_address.as_slice()) {
+        // Permanent entries also work while another pod fills the table of neighbours.
+        for address in &record.addresses {
+            kernel
+                .add_neighbour(host.index, *address, hardware)
+                .map_err(doing("adding the pod as a neighbour"))?;
+        }
+    }
     Ok(Attached {
         host: host.clone(),
         hardware_address,

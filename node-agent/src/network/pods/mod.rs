@@ -8,6 +8,7 @@
 mod attachment;
 mod installation;
 mod netlink;
+mod next_hops;
 mod node_network;
 mod peers;
 mod plugin;
@@ -35,6 +36,7 @@ use super::state::{Changes, Key, NetworkState, SharedNetwork};
 use crate::limits;
 use crate::runtime::Runtime;
 use netlink::{RouteChange, RouteWatch};
+use next_hops::NextHops;
 use routes::{NodeChanges, RouteStatus, Routes};
 use upkeep::Upkeep;
 
@@ -127,6 +129,7 @@ impl PodNetwork {
         let routes = Arc::new(Mutex::new(Routes::new(&agent, self.tunnel)));
         let mut upkeep = Upkeep::new(agent, super::bridge_name(&self.instance));
         let mut obstacles = BTreeSet::new();
+        let mut hops = NextHops::default();
         let mut watch = watch_routes();
         let mut is_disturbed = false;
         loop {
@@ -165,6 +168,8 @@ impl PodNetwork {
                     .await
                     .unwrap_or_default();
                 obstacles.difference(&known).cloned().for_each(&warn);
+                let destinations = next_hops::destinations(&network.read());
+                hops = pin_next_hops(hops, destinations).await;
             }
             let own = changes.own.pod_cidrs.clone();
             let shared = Arc::clone(&routes);
@@ -222,6 +227,16 @@ impl PodNetwork {
         }
         node.write(&self.file)
     }
+}
+
+async fn pin_next_hops(mut hops: NextHops, destinations: BTreeSet<IpAddr>) -> NextHops {
+    let update = move || {
+        if let Err(error) = hops.update(&destinations) {
+            tracing::warn!(%error, "cannot pin the next hops in the table of neighbours");
+        }
+        hops
+    };
+    tokio::task::spawn_blocking(update).await.unwrap_or_default()
 }
 
 fn watch_routes() -> Option<RouteWatch> {

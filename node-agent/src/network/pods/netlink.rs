@@ -1,5 +1,6 @@
 //! Requests to the kernel about interfaces, addresses, routes and neighbours. The calls block, but never for long.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd as _, BorrowedFd};
@@ -115,6 +116,17 @@ pub(super) struct Route {
     pub(super) gateway: Option<IpAddr>,
     /// Of several routes to one destination, the kernel takes the one with the lowest metric.
     pub(super) metric: u32,
+}
+
+/// Lifetime of an entry in the table of neighbours.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NeighbourKind {
+    /// The kernel resolves and collects it.
+    Ordinary,
+    /// The kernel resolves it, but does not collect it.
+    Pinned,
+    /// The kernel does not resolve it.
+    Static,
 }
 
 /// Treatment of an existing entry by a request.
@@ -411,6 +423,27 @@ impl Kernel {
         self.change(RouteNetlinkMessage::NewNeighbour(message), NLM_F_CREATE | NLM_F_REPLACE)
     }
 
+    /// Makes a neighbour pinned or ordinary, also a permanent one. Before Linux 5.15, an existing entry does not change.
+    pub(super) fn pin_neighbour(&mut self, interface: u32, address: IpAddr, is_pinned: bool) -> io::Result<()> {
+        let mut message = NeighbourMessage::default();
+        message.header.family = family(address);
+        message.header.ifindex = interface;
+        message.header.flags = NeighbourFlags::Use;
+        message.header.flags.set(NeighbourFlags::ExtLearned, is_pinned);
+        message.attributes = vec![NeighbourAttribute::Destination(address.into())];
+        self.change(RouteNetlinkMessage::NewNeighbour(message), NLM_F_CREATE)
+    }
+
+    /// Returns all neighbours, by the index of their interface and their address.
+    pub(super) fn neighbour_kinds(&mut self) -> io::Result<BTreeMap<(u32, IpAddr), NeighbourKind>> {
+        let all = RouteNetlinkMessage::GetNeighbour(NeighbourMessage::default());
+        Ok(self
+            .request(all, NLM_F_DUMP)?
+            .into_iter()
+            .filter_map(neighbour_kind)
+            .collect())
+    }
+
     /// Removes a neighbour. One that is gone is fine.
     pub(super) fn remove_neighbour(&mut self, interface: u32, address: IpAddr, hardware: [u8; 6]) -> io::Result<()> {
         let message = neighbour(interface, family(address), address, hardware);
@@ -568,6 +601,23 @@ fn neighbour(interface: u32, family: AddressFamily, address: IpAddr, hardware: [
         NeighbourAttribute::LinkLayerAddress(hardware.to_vec()),
     ];
     message
+}
+
+fn neighbour_kind(message: RouteNetlinkMessage) -> Option<((u32, IpAddr), NeighbourKind)> {
+    let RouteNetlinkMessage::NewNeighbour(message) = message else {
+        return None;
+    };
+    let address = message.attributes.iter().find_map(|attribute| match attribute {
+        NeighbourAttribute::Destination(NeighbourAddress::Inet(found)) => Some(IpAddr::V4(*found)),
+        NeighbourAttribute::Destination(NeighbourAddress::Inet6(found)) => Some(IpAddr::V6(*found)),
+        _ => None,
+    })?;
+    let kind = match message.header.state {
+        NeighbourState::Permanent | NeighbourState::Noarp => NeighbourKind::Static,
+        _ if message.header.flags.contains(NeighbourFlags::ExtLearned) => NeighbourKind::Pinned,
+        _ => NeighbourKind::Ordinary,
+    };
+    Some(((message.header.ifindex, address), kind))
 }
 
 fn permanent_neighbour(message: RouteNetlinkMessage, interface: u32) -> Option<(IpAddr, [u8; 6])> {

@@ -28,7 +28,7 @@ const MTU_DEFAULT_BYTES: u32 = 1500;
 /// Largest MTU that the kernel accepts for a pod's interface. That of the loopback interface is larger.
 const MTU_MAX_BYTES: u32 = 65_535;
 /// Unassigned addresses, one of each family. The route to them is the default route.
-const OUTSIDE: [IpAddr; 2] = [
+pub(super) const OUTSIDE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
