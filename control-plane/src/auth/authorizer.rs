@@ -29,12 +29,17 @@ use trireme_proto::{
 };
 use trireme_store::{flow_control::Flow, kv::Revision};
 
-use super::notes::FlowUids;
+use super::{notes::FlowUids, tenant_of};
 use crate::{
     limits::{CLOSED_LEVEL_RETRY, PERMISSIONS_WAIT, REVIEWED_RULES_MAX_BYTES},
     pki::{GROUP_ADMINS, GROUP_NODES, GROUP_SERVERS, NODE_PREFIX, SERVER_PREFIX},
     status::ApiError,
 };
+
+/// Returns the name of a user's flow. The accounts of a namespace share one, except the add-ons in `kube-system`.
+fn flow_name(user: &str) -> String {
+    tenant_of(user, user.starts_with("system:serviceaccount:kube-system:"))
+}
 
 /// Permissions of every user of one server.
 pub struct Authorizer {
@@ -247,7 +252,7 @@ impl Authorizer {
             Flow(hash | 1 << (u64::BITS - 1))
         };
         let flow = match (found.distinguisher, target) {
-            (Distinguisher::User, _) => Some(flow_of(&user.username)),
+            (Distinguisher::User, _) => Some(flow_of(&flow_name(&user.username))),
             (Distinguisher::Namespace, Target::Resource(access)) => Some(flow_of(access.namespace)),
             (Distinguisher::Namespace, Target::Path { .. }) | (Distinguisher::None, _) => None,
         };
@@ -556,5 +561,13 @@ mod tests {
             assert_eq!(authorizer.may_use_path(&node, verb, path), expected, "{verb} {path}");
             assert!(authorizer.may_use_path(&admin, verb, path));
         }
+    }
+
+    #[test]
+    fn the_accounts_of_a_tenant_share_a_flow() {
+        let flow = |account: &str| flow_name(&format!("system:serviceaccount:{account}"));
+        assert_eq!(flow("shop:a"), flow("shop:b"));
+        assert_ne!(flow("shop:a"), flow("bank:a"));
+        assert_ne!(flow("kube-system:a"), flow("kube-system:b"));
     }
 }

@@ -208,7 +208,11 @@ impl<W> Core<W> {
         } = self.level(level).size;
         let answers = &mut self.level_mut(level).answers;
         let of_flow = answers.of(flow);
-        if answers.bytes + bytes > response_bytes || (of_flow > 0 && of_flow + bytes > response_bytes_of_flow) {
+        // One response can fill the level.
+        let is_small = of_flow + bytes <= response_bytes_of_flow / crate::limits::SMALL_FLOWS_IN_RESERVE;
+        let reserve = if is_small { response_bytes_of_flow } else { 0 };
+        if answers.bytes + bytes > response_bytes + reserve || (of_flow > 0 && of_flow + bytes > response_bytes_of_flow)
+        {
             return Err(self.refuse(level, OverloadReason::ResponseBytes));
         }
         answers.grow(flow, bytes);

@@ -230,6 +230,16 @@ fn answers_that_are_there_already_are_held_or_refused_at_once() {
     assert!(core.hold(PriorityLevel::Users, Flow(2), SLICE).is_ok());
 }
 
+#[test]
+fn small_flows_have_a_reserve_in_a_full_level() {
+    let mut core: Core<u64> = Core::new(small_sizes());
+    let mut hold = |flow: u64, bytes: u64| core.hold(PriorityLevel::Users, Flow(flow), bytes).is_ok();
+    assert!(hold(100, 3 * SLICE));
+    let small = crate::limits::SMALL_FLOWS_IN_RESERVE;
+    assert!((0..small).all(|flow| hold(flow, 2 * SLICE / small)));
+    assert!(!hold(small, 1));
+}
+
 fn flow_control() -> Arc<FlowControl> {
     FlowControl::new(small_sizes())
 }
