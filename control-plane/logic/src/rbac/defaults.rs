@@ -110,6 +110,7 @@ const CLUSTER_ROLES: &[DefaultRole] = &[
                 read autoscaling horizontalpodautoscalers,horizontalpodautoscalers/status
                 read batch cronjobs,cronjobs/status,jobs,jobs/status
                 read extensions daemonsets,daemonsets/status,deployments,deployments/scale,deployments/status,ingresses,ingresses/status,networkpolicies,replicasets,replicasets/scale,replicasets/status,replicationcontrollers/scale
+                read metrics.k8s.io nodes,pods
                 read policy poddisruptionbudgets,poddisruptionbudgets/status
                 read networking.k8s.io ingresses,ingresses/status,networkpolicies
                 read resource.k8s.io resourceclaims,resourceclaims/status,resourceclaimtemplates",
@@ -602,6 +603,7 @@ mod tests {
         }
         for (verb, group, resource, allowed) in [
             ("get", "", "pods", "view edit admin"),
+            ("list", "metrics.k8s.io", "pods", "view edit admin"),
             ("get", "", "secrets", "edit admin"),
             ("create", "apps", "deployments", "edit admin"),
             ("create", GROUP, "rolebindings", "admin"),
