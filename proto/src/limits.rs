@@ -7,8 +7,8 @@ pub const JSON_DEPTH_MAX: usize = 64;
 /// two bytes on the wire.
 pub const MESSAGES_MAX: usize = 50_000;
 
-/// Maximum number of objects and lists in the raw JSON of an object that is sent as protobuf.
-pub const RAW_JSON_OBJECTS_MAX: usize = 200_000;
+/// Maximum number of values in the raw JSON of an object that is sent as protobuf.
+pub const RAW_JSON_VALUES_MAX: usize = 200_000;
 
 /// Maximum number of reported unknown fields of an object. Further ones are dropped silently.
 pub const JSON_UNKNOWN_FIELDS_REPORTED_MAX: usize = 100;

@@ -5,7 +5,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 
 use crate::api::meta::v1::{IntOrString, MicroTime, Quantity, RawExtension, Time};
 use crate::json::{check_depth, is_canonical};
-use crate::limits::{MESSAGES_MAX, RAW_JSON_OBJECTS_MAX};
+use crate::limits::{MESSAGES_MAX, RAW_JSON_VALUES_MAX};
 use crate::schema::{FieldSchema, JsonForm, MessageSchema, Shape, json_schema};
 
 /// Field number of the value in a map entry.
@@ -23,8 +23,8 @@ pub enum InvalidMessage {
     /// It contains too many others.
     #[error("there are more than {MESSAGES_MAX} objects in it")]
     TooManyMessages,
-    /// Its raw JSON contains too many objects and lists.
-    #[error("its embedded JSON has more than {RAW_JSON_OBJECTS_MAX} objects and lists")]
+    /// Its raw JSON contains too many values.
+    #[error("its embedded JSON has more than {RAW_JSON_VALUES_MAX} values")]
     TooMuchJson,
     /// A value of this type has no JSON form, or clients cannot read it.
     #[error("it has an invalid value of the type {0}")]
@@ -48,7 +48,7 @@ pub fn check_messages(schema: &'static MessageSchema, bytes: &[u8]) -> Result<()
 #[derive(Default)]
 struct Inspector {
     messages: usize,
-    raw_objects: usize,
+    raw_values: usize,
     refusal: Option<InvalidMessage>,
 }
 
@@ -119,8 +119,8 @@ impl Inspector {
             JsonForm::Any => {
                 // All messages with this JSON form have the same fields.
                 let raw = RawExtension::decode(bytes).ok()?.raw;
-                self.raw_objects += raw.iter().filter(|byte| matches!(**byte, b'{' | b'[')).count();
-                self.require(self.raw_objects <= RAW_JSON_OBJECTS_MAX, InvalidMessage::TooMuchJson)?;
+                self.raw_values += raw.iter().filter(|byte| matches!(**byte, b'{' | b'[' | b',')).count();
+                self.require(self.raw_values <= RAW_JSON_VALUES_MAX, InvalidMessage::TooMuchJson)?;
                 let parses = || check_depth(&raw).is_ok() && serde_json::from_slice::<serde_json::Value>(&raw).is_ok();
                 raw.is_empty() || is_canonical(&raw) || parses()
             }
@@ -263,7 +263,9 @@ mod tests {
             nested(crate::limits::JSON_DEPTH_MAX + 1),
             Err(InvalidMessage::Value("FieldsV1"))
         );
-        let many = "{".repeat(RAW_JSON_OBJECTS_MAX + 1);
+        let zeros = format!("[{}0]", "0,".repeat(RAW_JSON_VALUES_MAX));
+        assert_eq!(raw(&zeros), Err(InvalidMessage::TooMuchJson));
+        let many = "{".repeat(RAW_JSON_VALUES_MAX + 1);
         assert_eq!(raw(&many), Err(InvalidMessage::TooMuchJson));
     }
 
