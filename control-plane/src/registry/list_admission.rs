@@ -88,6 +88,24 @@ impl Registry {
         self.room_for(Requester { level, flow }, bytes)
     }
 
+    /// Reserves memory for the unsent chunks of a list.
+    pub(crate) fn room_for_chunks(
+        &self,
+        permit: &Permit,
+        bytes: usize,
+    ) -> Result<Option<ResponseReservation>, ApiError> {
+        self.room_for(beside_slices(permit, 1), bytes)
+    }
+
+    /// Reserves memory for the items of a list that its slices do not count.
+    pub(crate) fn room_for_items(
+        &self,
+        permit: &Permit,
+        bytes: usize,
+    ) -> Result<Option<ResponseReservation>, ApiError> {
+        self.room_for(beside_slices(permit, 2), bytes)
+    }
+
     /// Reserves memory for a large object while a request changes it. The seats of the request count only its body.
     pub(super) fn room_for_change(
         &self,
@@ -138,6 +156,19 @@ impl Registry {
             has_begun: false,
         }
     }
+}
+
+/// Returns the requester of a list's further reservation. It avoids the level `bulk`, which lists fill while they take turns.
+///
+/// Only the first reservation of a flow can exceed its share. So each `part` has its own flow, or a list could refuse itself.
+fn beside_slices(permit: &Permit, part: u64) -> Requester {
+    let Requester { level, flow } = permit.requester(0);
+    let level = match level {
+        PriorityLevel::System => PriorityLevel::System,
+        PriorityLevel::Users | PriorityLevel::Bulk => PriorityLevel::Users,
+    };
+    let flow = Flow(flow.0 ^ (part << (u64::BITS - 3)));
+    Requester { level, flow }
 }
 
 /// Returns the requester of a flow's bulk work.

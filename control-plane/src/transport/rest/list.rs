@@ -28,7 +28,7 @@ use super::{
     table, yaml,
 };
 use crate::{
-    auth::{RequestPermit, Verb},
+    auth::RequestPermit,
     limits,
     registry::{
         ListAhead, ListEnd, ObjectList, Registry, Stored,
@@ -107,7 +107,9 @@ impl Listing<'_> {
     /// # Errors
     /// `TooManyRequests` if the caller has too many unread responses.
     pub(super) async fn of_unstored(self, objects: Vec<Stored>) -> Result<Response, ApiError> {
-        let room = reserve(self.registry, self.permit, objects.iter().map(Stored::size_bytes).sum())?;
+        let room = self
+            .registry
+            .room_for_items(self.permit, objects.iter().map(Stored::size_bytes).sum())?;
         let mut writing = Writing::new(objects.into(), &self);
         writing.begin(Some(&COMPLETE), None).await?;
         let pieces = writing.into_pieces().map(move |piece| {
@@ -123,19 +125,11 @@ impl Listing<'_> {
         let mut response = self.options.in_pieces(self.form.accepted.format, pieces).await?;
         let whole = response.body().size_hint().exact();
         let bytes = whole.and_then(|bytes| usize::try_from(bytes).ok());
-        if let Some(room) = reserve(self.registry, self.permit, bytes.unwrap_or(limits::LIST_BUFFERS_BYTES))? {
+        let bytes = bytes.unwrap_or(limits::LIST_BUFFERS_BYTES);
+        if let Some(room) = self.registry.room_for_chunks(self.permit, bytes)? {
             attach_reservation_http(&mut response, room);
         }
         Ok(response)
-    }
-}
-
-/// Reserves memory beside the slices of a list. A read does not use their level, which lists fill while they take turns.
-fn reserve(registry: &Registry, permit: &RequestPermit, bytes: usize) -> Result<Option<ResponseReservation>, ApiError> {
-    if permit.request().verb() == Verb::DeleteCollection {
-        registry.room(permit, bytes)
-    } else {
-        registry.room_of_caller(permit.identity(), bytes)
     }
 }
 
@@ -220,7 +214,7 @@ impl Writing {
                 let encode = move || Self::write(&form, &stored, is_first, &mut piece).map(|()| piece);
                 piece = large_objects::encode(self.effort, object_bytes, encode).await?;
                 if piece.len() > 2 * (object_bytes + limits::RESPONSE_PIECE_BYTES) {
-                    self.expansion = reserve(&self.registry, &self.permit, piece.len())?;
+                    self.expansion = self.registry.room_for_items(&self.permit, piece.len())?;
                 }
             } else if self.end().is_none() && !piece.is_empty() {
                 // Send what is ready before waiting for more.

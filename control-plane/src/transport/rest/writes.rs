@@ -38,7 +38,7 @@ use crate::{
         DeleteOptions, Deleted, Propagation, Registry,
         large_objects::{self, Effort},
     },
-    status::ApiError,
+    status::{ApiError, Reason},
     transport::headers::text,
 };
 
@@ -216,7 +216,17 @@ impl RestService {
         let (registry, permit) = (&self.registry, &asked.permit);
         let ops = permit.request().ops();
         let found = registry.delete_collection(permit, ops, &range, &options).await?;
-        self.listing(asked, form).of_stored(found).await
+        let response = self.listing(asked, form).of_stored(found).await;
+        // Clients take a refusal to mean that nothing changed.
+        response.map_err(|error| {
+            if error.reason() == Reason::TooManyRequests {
+                ApiError::unknown_outcome(
+                    "the deletion was carried out, but its response has no room; list the objects",
+                )
+            } else {
+                error
+            }
+        })
     }
 
     /// Binds the pod with the name of a `Binding`.

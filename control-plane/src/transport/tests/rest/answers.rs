@@ -114,3 +114,21 @@ async fn a_review_counts_with_its_indentation() {
     admin.post(path, &review).await.good();
     assert_eq!(admin.post(&format!("{path}?pretty=true"), &review).await.code, 429);
 }
+
+#[tokio::test]
+async fn an_object_beyond_the_share_of_a_flow_can_be_listed() {
+    let server = TestServer::start().await;
+    let admin = Http::admin(&server);
+    for name in ["a", "b"] {
+        admin
+            .post(MAPS, &config_map(name, &"\u{1}".repeat(200_000)))
+            .await
+            .good();
+    }
+    let flow_control = trireme_store::kv::Kv::flow_control(&*server.kv).expect("this store has flow control");
+    flow_control.limit_responses([4 << 20, 4 << 20, 25 << 20]);
+    assert_eq!(admin.get(MAPS).await.good().json()["items"][1]["metadata"]["name"], "b");
+    flow_control.limit_responses([25 << 20, 1 << 20, 25 << 20]);
+    let reply = admin.delete(MAPS).await;
+    assert!(reply.text().contains("was carried out"), "{}", reply.code);
+}
