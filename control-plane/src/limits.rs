@@ -160,6 +160,9 @@ pub const RESPONSE_PIECE_BYTES: usize = 64 << 10;
 /// Memory that a streamed list counts besides its objects, in bytes: its unsent chunks, and the state of their compression.
 pub const LIST_BUFFERS_BYTES: usize = 256 << 10;
 
+/// Factor by which the JSON of a usual object exceeds its stored size, at most.
+pub const USUAL_EXPANSION: usize = 3;
+
 /// Shortest duration of a watch without timeout, in seconds.
 pub const WATCH_TIMEOUT_MIN_SECONDS: u64 = 1_800;
 

@@ -197,11 +197,13 @@ impl ResourcesService {
         if kinds::is_metrics(info.kind()) {
             let found = handlers::read_metrics(&self.registry, &*self.metrics, permit, &selection).await?;
             let items: Result<Vec<Item>, ApiError> = found.iter().map(|stored| answer.item(stored)).collect();
-            return Ok(Response::new(ListResponse {
+            let response = ListResponse {
                 items: items?,
                 columns: answer.columns(info.kind()),
                 ..ListResponse::default()
-            }));
+            };
+            let room = self.registry.room_for_items(permit, response.encoded_len())?;
+            return Ok(with_room(response, room));
         }
         let list = registry::ListRequest {
             namespace: info.key().namespace.clone(),
@@ -214,6 +216,7 @@ impl ResourcesService {
         let page = self.registry.list(permit, info.ops(), &list).await?;
         let mut items: Vec<Item> = Vec::with_capacity(page.items.len());
         let effort = large_objects::Effort::of(permit);
+        let (mut excess_bytes, mut expansion) = (0, None::<ResponseReservation>);
         for stored in page.items {
             if !items.is_empty() && items.len().is_multiple_of(limits::ENCODE_CHUNK_ITEMS) {
                 // Let other tasks of this thread run.
@@ -221,6 +224,13 @@ impl ResourcesService {
             }
             let (format, object_bytes) = (answer.clone(), stored.size_bytes());
             let item = large_objects::encode(effort, object_bytes, move || format.item(&stored)).await?;
+            // JSON needs six bytes for a control character. Stop before such a page fills the memory.
+            let excess = item.object.len().saturating_sub(limits::USUAL_EXPANSION * object_bytes);
+            if excess > 0 {
+                excess_bytes += excess;
+                drop(expansion.take());
+                expansion = self.registry.room_for_items(permit, excess_bytes)?;
+            }
             items.push(item);
         }
         let response = ListResponse {
@@ -230,7 +240,15 @@ impl ResourcesService {
             remaining_item_count: page.remaining,
             columns: answer.columns(info.kind()),
         };
-        Ok(with_room(response, page.room))
+        drop(expansion);
+        let room = match page.room.filter(ResponseReservation::is_reserved) {
+            Some(mut room) => {
+                room.set_bytes(response.encoded_len());
+                Some(room)
+            }
+            None => self.registry.room_for_items(permit, response.encoded_len())?,
+        };
+        Ok(with_room(response, room))
     }
 
     /// Returns one object, with the memory reservation for it.
@@ -358,8 +376,10 @@ fn unknown(what: &str, value: i32) -> ApiError {
 #[tonic::async_trait]
 impl Resources for ResourcesService {
     async fn discover(&self, request: Request<DiscoverRequest>) -> Result<Response<DiscoverResponse>, Status> {
-        let served = caller_of(&request)?.authorizer().kinds();
-        Ok(Response::new(handlers::discover(&served)))
+        let identity = caller_of(&request)?;
+        let served = handlers::discover(&identity.authorizer().kinds());
+        let room = self.registry.room_of_caller(identity, served.encoded_len())?;
+        Ok(with_room(served, room))
     }
 
     async fn explain(&self, request: Request<ExplainRequest>) -> Result<Response<ExplainResponse>, Status> {

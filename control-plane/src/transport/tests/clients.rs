@@ -383,3 +383,25 @@ async fn unknown_and_oversized_requests_are_refused() {
     let error = trireme_client::ApiError::from_status(&client.update(large).await.expect_err("refused"));
     assert_eq!((error.reason.as_str(), error.http_code), ("RequestEntityTooLarge", 413));
 }
+
+#[tokio::test]
+async fn a_list_counts_with_the_size_of_its_encoding() {
+    let server = TestServer::start().await;
+    let mut pod = mk_pod("web");
+    let annotations = &mut pod.metadata.as_mut().expect("metadata").annotations;
+    annotations.insert("note".to_owned(), "\u{1}".repeat(200_000));
+    Api::<Pod>::namespaced(&server.admin(), "default")
+        .create(&pod)
+        .await
+        .expect("created");
+    let mut client = resources(&server).await;
+    let list = ListRequest {
+        resource: reference("pods", ""),
+        encoding: Encoding::Json as i32,
+        ..ListRequest::default()
+    };
+    client.list(list.clone()).await.expect("listed");
+    let flow_control = trireme_store::kv::Kv::flow_control(&*server.kv).expect("this store has flow control");
+    flow_control.limit_responses([25 << 20, 256 << 10, 25 << 20]);
+    assert!(client.list(list).await.is_err());
+}
