@@ -109,8 +109,9 @@ pub const USERS_QUEUE_LENGTH: usize = 8_192;
 pub const BULK_QUEUE_LENGTH: usize = 1_024;
 /// One flow gets at most this fraction (1/n) of a queue and of the bytes for responses.
 pub const FLOW_SHARE: usize = 4;
-
-/// Number of small flows that fit into the reserve beyond a level's limit for responses. The reserve is as large as one flow's share.
+/// Small flows of the level `users` have a reserve beyond its limit for responses: this fraction (1/n) of the limit.
+pub const RESPONSE_RESERVE_SHARE: u64 = 8;
+/// Number of small flows that fit into that reserve.
 pub const SMALL_FLOWS_IN_RESERVE: u64 = 4;
 /// Queue timeout of the level `system`.
 pub const SYSTEM_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);

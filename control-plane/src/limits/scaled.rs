@@ -23,7 +23,7 @@ pub(crate) const USERS_UNFINISHED_BYTES: Shares =
 
 /// Unfinished messages of nodes, in bytes. The reserve has room for [`NODES`].
 pub(crate) const NODES_UNFINISHED_BYTES: Shares =
-    Shares::new(PORT_UNFINISHED_BYTES / UNFINISHED_SHARES, 10 << 20, 24 << 20).reserving(256 << 10, NODES.full);
+    Shares::new(PORT_UNFINISHED_BYTES / UNFINISHED_SHARES, 10 << 20, 20 << 20).reserving(256 << 10, NODES.full);
 
 /// Unfinished messages without credentials, after the first one of each address, in bytes.
 pub(crate) const STRANGERS_UNFINISHED_BYTES: Shares = Shares::new(16 << 20, 2 << 20, 8 << 20);
@@ -273,6 +273,7 @@ mod tests {
             let all = |shares: &Shares| shares.together.at(memory) + shares.reserve.at(memory);
             let bytes = shared.iter().map(all).sum::<usize>()
                 + RESPONSE_BYTES.iter().map(|limit| limit.at(memory)).sum::<usize>()
+                + RESPONSE_BYTES[1].at(memory) / trireme_store::limits::RESPONSE_RESERVE_SHARE as usize
                 + 2 * QUEUED_REQUESTS_BYTES.at(memory)
                 + stream_bytes * all(&POD_STREAMS);
             assert!(bytes as u64 <= memory / 10 * 7, "{bytes} of {memory}");

@@ -208,11 +208,12 @@ impl<W> Core<W> {
         } = self.level(level).size;
         let answers = &mut self.level_mut(level).answers;
         let of_flow = answers.of(flow);
-        // One response can fill the level.
-        let is_small = of_flow + bytes <= response_bytes_of_flow / crate::limits::SMALL_FLOWS_IN_RESERVE;
-        let reserve = if is_small { response_bytes_of_flow } else { 0 };
-        if answers.bytes + bytes > response_bytes + reserve || (of_flow > 0 && of_flow + bytes > response_bytes_of_flow)
-        {
+        // One tenant's response can fill the level.
+        let reserve = response_bytes / crate::limits::RESPONSE_RESERVE_SHARE;
+        let is_small =
+            level == PriorityLevel::Users && of_flow + bytes <= reserve / crate::limits::SMALL_FLOWS_IN_RESERVE;
+        let most = response_bytes + if is_small { reserve } else { 0 };
+        if answers.bytes + bytes > most || (of_flow > 0 && of_flow + bytes > response_bytes_of_flow) {
             return Err(self.refuse(level, OverloadReason::ResponseBytes));
         }
         answers.grow(flow, bytes);

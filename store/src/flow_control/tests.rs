@@ -236,8 +236,10 @@ fn small_flows_have_a_reserve_in_a_full_level() {
     let mut hold = |flow: u64, bytes: u64| core.hold(PriorityLevel::Users, Flow(flow), bytes).is_ok();
     assert!(hold(100, 3 * SLICE));
     let small = crate::limits::SMALL_FLOWS_IN_RESERVE;
-    assert!((0..small).all(|flow| hold(flow, 2 * SLICE / small)));
-    assert!(!hold(small, 1));
+    let bytes = 3 * SLICE / crate::limits::RESPONSE_RESERVE_SHARE / small;
+    assert!(!hold(0, bytes + 1));
+    assert!((0..small).all(|flow| hold(flow, bytes)));
+    assert!(!hold(small, bytes));
 }
 
 fn flow_control() -> Arc<FlowControl> {
