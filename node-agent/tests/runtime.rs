@@ -120,6 +120,7 @@ async fn check_containerd(config: ContainerdConfig, directory: PathBuf) {
     interfaces_name_their_sandboxes(subject.runtime.as_ref(), &directory).await;
     creations_that_were_cut_off_are_repeated(subject.runtime.as_ref(), &directory).await;
     an_image_with_a_huge_group_file_is_refused(subject.runtime.as_ref(), &directory).await;
+    a_replaced_image_is_usable(subject.runtime.as_ref(), &directory).await;
 }
 
 /// The file is too large for the agent, and for a containerd that has its own limit (CVE-2026-47262).
@@ -157,6 +158,42 @@ async fn an_image_with_a_huge_group_file_is_refused(runtime: &dyn Runtime, direc
     assert!(refusal.to_string().contains("etc/group"), "{refusal}");
     let left = std::fs::read_dir(directory.join("run/image-checks"));
     assert_eq!(left.into_iter().flatten().count(), 0);
+    runtime.remove_sandbox(&sandbox_id).await.unwrap();
+}
+
+async fn a_replaced_image_is_usable(runtime: &dyn Runtime, directory: &Path) {
+    const IMAGE: &str = "trireme.local/replaced:1";
+    let context = directory.join("replaced");
+    std::fs::create_dir(&context).unwrap();
+    let statements = "FROM scratch\nCOPY version /\nCMD [\"/none\"]\n";
+    std::fs::write(context.join("Containerfile"), statements).unwrap();
+    let mut id = String::new();
+    for version in ["1", "2"] {
+        std::fs::write(context.join("version"), version).unwrap();
+        let archive = directory.join(format!("replaced-{version}.tar"));
+        let build = Build::read(BuildRequest {
+            context: context.clone(),
+            name: Some(IMAGE.to_owned()),
+            ..BuildRequest::default()
+        });
+        build.unwrap().run(&BTreeMap::new(), &archive, &mut |_| {}).unwrap();
+        runtime.import_image(&archive).await.unwrap();
+        let newer = || async { runtime.image(IMAGE).await.unwrap().filter(|found| found.id != id) };
+        let listed = eventually("the image is listed", newer).await;
+        id = listed.id;
+    }
+    let sandbox = sandbox_config("replaced", directory);
+    let sandbox_id = runtime.run_sandbox(&sandbox).await.unwrap();
+    let container = ContainerConfig {
+        name: "replaced".to_owned(),
+        image: IMAGE.to_owned(),
+        image_id: Some(id),
+        ..ContainerConfig::default()
+    };
+    runtime
+        .create_container(&sandbox_id, &sandbox, &container)
+        .await
+        .unwrap();
     runtime.remove_sandbox(&sandbox_id).await.unwrap();
 }
 

@@ -49,7 +49,15 @@ impl UserFiles {
         }
         let (this, id) = (Arc::clone(self), image_id.to_owned());
         let task = tokio::spawn(async move { this.cell(&id).get_or_try_init(|| this.inspect(&id)).await.cloned() });
-        task.await.map_err(failed)??.map_err(|problem| {
+        let unrecorded = format!("ctr: image {image_id:?}: not found");
+        let verdict = match task.await.map_err(failed)? {
+            // containerd records each pulled image under its id, but not one that an administrator imports under a used name.
+            Err(RuntimeError::Failed { message, .. }) if message.lines().next_back() == Some(unrecorded.as_str()) => {
+                Ok(())
+            }
+            inspected => inspected?,
+        };
+        verdict.map_err(|problem| {
             failed(format!(
                 "{problem}, which can harm containerd {} (CVE-2026-47262); put a regular file of at most {USER_FILE_MAX_BYTES} bytes there",
                 runtime.version
@@ -84,7 +92,9 @@ impl UserFiles {
         };
         let verdict = verdict.await;
         // This also removes what a killed agent has left of the same image.
-        if let Err(error) = run_tool(&self.socket, OPERATION, &[images, unmount, remove, place.as_os_str()]).await {
+        if let Err(error) = run_tool(&self.socket, OPERATION, &[images, unmount, remove, place.as_os_str()]).await
+            && verdict.is_ok()
+        {
             tracing::warn!(id, error = error.one_line(), "cannot unmount a checked image");
         }
         let _ = tokio::fs::remove_dir(&place).await;
