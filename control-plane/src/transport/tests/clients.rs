@@ -401,7 +401,7 @@ async fn a_list_counts_with_the_size_of_its_encoding() {
         ..ListRequest::default()
     };
     client.list(list.clone()).await.expect("listed");
-    let flow_control = trireme_store::kv::Kv::flow_control(&*server.kv).expect("this store has flow control");
+    let flow_control = server.kv.flow_control().expect("this store has flow control");
     flow_control.limit_responses([25 << 20, 256 << 10, 25 << 20]);
     assert!(client.list(list).await.is_err());
 }

@@ -109,7 +109,7 @@ async fn a_review_counts_with_its_indentation() {
     let headers = [("content-type", JSON), ("accept", "application/yaml")];
     let reply = admin.ask(Method::POST, path, &headers, review.to_string()).await;
     assert_eq!(read_yaml(&reply.good().text())["kind"], "SubjectAccessReview");
-    let flow_control = trireme_store::kv::Kv::flow_control(&*server.kv).expect("this store has flow control");
+    let flow_control = server.kv.flow_control().expect("this store has flow control");
     flow_control.limit_responses([25 << 20, 0, 25 << 20]);
     admin.post(path, &review).await.good();
     assert_eq!(admin.post(&format!("{path}?pretty=true"), &review).await.code, 429);
@@ -125,7 +125,7 @@ async fn an_object_beyond_the_share_of_a_flow_can_be_listed() {
             .await
             .good();
     }
-    let flow_control = trireme_store::kv::Kv::flow_control(&*server.kv).expect("this store has flow control");
+    let flow_control = server.kv.flow_control().expect("this store has flow control");
     flow_control.limit_responses([4 << 20, 4 << 20, 25 << 20]);
     assert_eq!(admin.get(MAPS).await.good().json()["items"][1]["metadata"]["name"], "b");
     flow_control.limit_responses([25 << 20, 1 << 20, 25 << 20]);

@@ -312,7 +312,7 @@ async fn lists_count_with_the_size_of_their_encoding() {
         let pods = admin.get(target).await.good().json();
         assert_eq!(pods["items"][0]["metadata"]["annotations"]["note"], note);
     }
-    let flow_control = trireme_store::kv::Kv::flow_control(&*server.kv).expect("this store has flow control");
+    let flow_control = server.kv.flow_control().expect("this store has flow control");
     flow_control.limit_responses([25 << 20, 1 << 20, 25 << 20]);
     for target in targets {
         assert_eq!(admin.get(target).await.code, 429, "{target}");
