@@ -72,7 +72,7 @@ impl Query {
             return Err(Malformed::Answer(error(&message, Rcode::FORMERR)));
         };
         let labels = question.qname().iter_labels().filter(|label| !label.is_root());
-        let labels = labels.map(|label| String::from_utf8_lossy(label.as_slice()).to_lowercase());
+        let labels = labels.map(|label| String::from_utf8_lossy(label.as_slice()).to_ascii_lowercase());
         let (labels, rtype) = (labels.collect(), question.qtype());
         if question.qclass() != Class::IN {
             return Err(Malformed::Answer(error(&message, Rcode::REFUSED)));
@@ -268,4 +268,17 @@ fn error(message: &Message<Vec<u8>>, rcode: Rcode) -> Vec<u8> {
     let mut answer = MessageBuilder::new_vec().start_error(message, rcode);
     answer.header_mut().set_ra(true);
     answer.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ascii_letters_lose_their_case() {
+        // The Kelvin sign has three bytes, and its lower case is `k`.
+        let message = "\0\0\0\0\0\x01\0\0\0\0\0\0\x04\u{212a}A\0\0\x01\0\x01";
+        let query = Query::parse(message.into()).ok().unwrap();
+        assert_eq!(query.labels, ["\u{212a}a"]);
+    }
 }
