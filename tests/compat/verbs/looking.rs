@@ -77,7 +77,7 @@ pub(super) async fn looking(kubectl: &Kubectl) -> Result<()> {
     if kubectl.is_since(22) {
         ensure!(described.contains("NodeReady"), "{described}");
     }
-    ensure!(described.contains("AgentReady"), "{described}");
+    ensure!(described.contains("KubeletReady"), "{described}");
     watch(kubectl).await
 }
 

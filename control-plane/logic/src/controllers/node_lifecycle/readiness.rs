@@ -1,6 +1,6 @@
 //! Derives a node's readiness from its last sign of life.
 
-use trireme_proto::api::core::v1::Node;
+use trireme_proto::api::core::v1::{Node, NodeCondition};
 
 use super::renewal;
 use crate::{
@@ -14,7 +14,9 @@ use crate::{
     world::{SignKind, World},
 };
 
-const READY_REASON: &str = "AgentReady";
+/// Clients and scripts find ready nodes by the kubelet's reason.
+const READY_REASON: &str = "KubeletReady";
+const READY_MESSAGE: &str = "The node agent reports that the node is ready.";
 const NOT_READY_REASON: &str = "AgentNotReady";
 const SILENT_REASON: &str = "NodeStatusUnknown";
 
@@ -38,7 +40,7 @@ impl Readiness {
     pub(super) fn condition(&self) -> Option<(&'static str, &'static str, &str)> {
         match self {
             Self::Undecided | Self::SelfReported => None,
-            Self::Ready => Some(("True", READY_REASON, "The node agent reports that the node is ready.")),
+            Self::Ready => Some(("True", READY_REASON, READY_MESSAGE)),
             Self::NotReady(message) => Some(("False", NOT_READY_REASON, message)),
             Self::Silent => Some(("Unknown", SILENT_REASON, "The node agent stopped reporting.")),
         }
@@ -88,7 +90,7 @@ pub(super) fn stored(node: &Node) -> Option<(&str, &str)> {
     Some((&ready.status, &ready.reason))
 }
 
-/// True if this controller wrote the `Ready` condition with this reason.
-pub(super) fn is_own_reason(reason: &str) -> bool {
-    [READY_REASON, NOT_READY_REASON, SILENT_REASON].contains(&reason)
+/// True if this controller wrote the `Ready` condition.
+pub(super) fn is_own(ready: &NodeCondition) -> bool {
+    ready.message == READY_MESSAGE || [NOT_READY_REASON, SILENT_REASON].contains(&ready.reason.as_str())
 }

@@ -68,7 +68,5 @@ fn duration_ms(lease: &Lease) -> Option<u64> {
 fn reported_at(node: &Node) -> Option<Time> {
     let conditions = &node.status.as_ref()?.conditions;
     let ready: &NodeCondition = conditions::find(conditions, "Ready")?;
-    ready
-        .last_heartbeat_time
-        .filter(|_| !readiness::is_own_reason(&ready.reason))
+    ready.last_heartbeat_time.filter(|_| !readiness::is_own(ready))
 }

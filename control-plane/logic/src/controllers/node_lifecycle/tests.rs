@@ -44,7 +44,7 @@ fn pods_on(harness: &Harness, node: &str) -> usize {
 fn heartbeats_alone_write_nothing() {
     let mut harness = Harness::new(2, 1);
     harness.settle();
-    assert_eq!(ready(&harness, "node-0"), ("True".into(), "AgentReady".into()));
+    assert_eq!(ready(&harness, "node-0"), ("True".into(), "KubeletReady".into()));
     let revision = harness.store.revision();
     harness.pass_seconds(120);
     assert_eq!(harness.store.revision(), revision);
