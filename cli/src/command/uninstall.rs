@@ -215,6 +215,8 @@ async fn remove_files(installed: &[Installed]) -> Result<()> {
             target.remove(PROGRAM)?;
             // Other files of the administrator can be beside the settings.
             let _ = Path::new(DEFAULT_PATH).parent().map(std::fs::remove_dir);
+            let run_directory = Path::new(Daemon::Agent.first_start_file()).parent();
+            let _ = run_directory.map(std::fs::remove_dir);
         }
     }
     if service::has_systemd() {

@@ -9,17 +9,19 @@ use crate::config_file::Daemon;
 const SERVER_DATA: [&str; 6] = ["admin.kubeconfig", "audit", "pki", "programs", "server.json", "store"];
 
 /// Files and directories that an agent makes in its data directory, except the persistent volumes.
-const AGENT_DATA: [&str; 18] = [
+const AGENT_DATA: [&str; 20] = [
     "agent-programs",
     "announced-addresses",
     "arriving-images",
     "boot-id",
     "containerd",
     "dns-addresses",
+    "fifos",
     "identity",
     "image-pulls.json",
     "in-service",
     "installation",
+    "instance",
     "journal",
     "kubelet",
     "lock",
@@ -170,6 +172,12 @@ mod tests {
             entries: entries.iter().map(|&entry| entry.to_owned()).collect(),
             has_volumes: true,
         }
+    }
+
+    #[test]
+    fn files_of_an_agent_with_containers_are_deleted() {
+        let agent = installed(Daemon::Agent, "/data", &["installation", "instance", "fifos"]);
+        assert_eq!(contents(&[agent], false).deleted.len(), 3);
     }
 
     #[test]
