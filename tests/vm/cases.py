@@ -236,9 +236,24 @@ def memory_eviction(cluster):
     # Grows by 20 MiB at a time, and waits when the kernel has less than 30 MiB to give.
     grow = "awk '/MemAvailable/ { exit $2 < 30000 }' /proc/meminfo && fallocate -l 20M /data/$((i += 1)) || sleep 1"
     volumes = {"volumes": [{"name": "data", "emptyDir": {"medium": "Memory"}}]}
-    cluster.pod("greedy", f"while :; do {grow}; done", ONCE | volumes, "Failed", volumeMounts=[{"name": "data", "mountPath": "/data"}])
+    # The volume holds only the node's allocatable memory, so it alone does not reach the threshold.
+    script = f"fallocate -l 50M /dev/shm/more; while :; do {grow}; done"
+    cluster.pod("greedy", script, ONCE | volumes, "Failed", volumeMounts=[{"name": "data", "mountPath": "/data"}])
     equal("reason", cluster.status("greedy").get("reason"), "Evicted")
     equal("phase of the other pod", cluster.status("innocent")["phase"], "Running")
+
+
+@case
+def memory_burst(cluster):
+    """A pod without a limit takes memory faster than eviction acts. Only that pod may end."""
+    daemons = "systemctl show --property MainPID trireme-server trireme-agent"
+    before = cluster.node.run(daemons)
+    cluster.pod("innocent", resources=LIMITED)
+    cluster.pod("greedy", f"for i in 1 2 3; do dd if=/dev/zero bs=1G | sleep 1d & done; {IDLE}", ONCE, "Failed")
+    reason = cluster.status("greedy").get("reason") or cluster.container("greedy")["state"]["terminated"]["reason"]
+    require(reason in ["Evicted", "OOMKilled"], f"the pod ended with the reason {reason}")
+    equal("the other pod", (cluster.shell("innocent", "echo ok"), cluster.container("innocent")["restartCount"]), ("ok", 0))
+    equal("daemons", cluster.node.run(daemons), before)
 
 
 @case
