@@ -262,6 +262,9 @@ async fn connect(address: &str) -> Result<(String, TcpStream), DialError> {
         .await
         .map_err(|e| connect_error(plain(&e)))?;
     tcp.set_nodelay(true).map_err(|e| connect_error(plain(&e)))?;
+    // Some sandboxes lack this option, and only slow links need it.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&tcp).set_tcp_notsent_lowat(limits::UNSENT_MAX_BYTES);
     Ok((host, tcp))
 }
 
@@ -328,4 +331,17 @@ pub(crate) fn chain(error: &dyn std::error::Error) -> String {
         source = cause.source();
     }
     text
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_kernel_queues_little_in_front_of_a_probe() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (_, tcp) = connect(&listener.local_addr().unwrap().to_string()).await.unwrap();
+        let unsent = socket2::SockRef::from(&tcp).tcp_notsent_lowat().unwrap();
+        assert_eq!(unsent, limits::UNSENT_MAX_BYTES);
+    }
 }

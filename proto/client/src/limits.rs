@@ -20,6 +20,10 @@ pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of a keep-alive probe. Servers respond to probes even under load.
 pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Data that a connection hands to the kernel before it can be sent, in bytes. A keep-alive probe waits behind it, so with
+/// the kernel's default an upload on a slow link exceeds [`KEEPALIVE_TIMEOUT`].
+pub const UNSENT_MAX_BYTES: u32 = 32 << 10;
+
 /// Timeout of one attempt of a unary call.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
