@@ -593,6 +593,8 @@ pub const UNREAD_WATCHES_MAX: usize = 256;
 
 /// Size of a shared event above which it counts as unsent data of each tenant that has not read it, in bytes.
 pub const SHARED_EVENT_UNCOUNTED_BYTES: usize = 64 << 10;
+/// Most that one batch of a watch's events counts, in bytes. A revision is never split, and a larger one must still be delivered.
+pub const WATCH_BATCH_COUNTED_MAX_BYTES: usize = (1 << 20) + OBJECT_MAX_BYTES;
 /// Estimated memory of a watch without selectors, in bytes.
 pub const WATCH_BYTES: usize = 16 << 10;
 /// Estimated memory of a parsed selector for each byte of its text.

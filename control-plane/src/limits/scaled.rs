@@ -34,7 +34,7 @@ pub(crate) const OPEN_WATCHES_BYTES: Shares = Shares::new(512 << 20, 8 << 20, 24
     .reserving(128 << 10, 256);
 
 /// Unsent data of these watches in bytes, without small shared events. A watch whose next event does not fit ends.
-pub(crate) const UNREAD_WATCHES_BYTES: Shares = Shares::new(256 << 20, 10 << 20, 24 << 20)
+pub(crate) const UNREAD_WATCHES_BYTES: Shares = Shares::new(256 << 20, 12 << 20, 24 << 20)
     .growing()
     .reserving(64 << 10, 256);
 
@@ -304,7 +304,10 @@ mod tests {
                 limits::WATCH_BYTES + limits::HEADERS_MAX_BYTES as usize * limits::SELECTOR_BYTES_A_BYTE,
             ),
             // JSON needs six bytes for a control character.
-            (UNREAD_WATCHES_BYTES, 6 * limits::OBJECT_MAX_BYTES),
+            (
+                UNREAD_WATCHES_BYTES,
+                6 * limits::OBJECT_MAX_BYTES + limits::WATCH_BATCH_COUNTED_MAX_BYTES,
+            ),
             (WEBSOCKET_BYTES, limits::WEBSOCKET_INPUT_MAX_BYTES),
         ] {
             assert!(largest < shares.each.at(0), "{shares:?}");

@@ -15,11 +15,12 @@ use futures::{
     stream::{self, BoxStream},
 };
 
-use super::{Registry, Selection};
+use super::{Registry, Selection, WatchObject};
 use crate::{
     auth::{Budget, CallerBudgets, Identity, Role, Slot, tenant_of},
     limits::{
-        BODY_RETRY, SELECTOR_BYTES_A_BYTE, SHARED_EVENT_UNCOUNTED_BYTES, UNREAD_WATCHES_MAX, WATCH_BYTES,
+        BODY_RETRY, SELECTOR_BYTES_A_BYTE, SHARED_EVENT_UNCOUNTED_BYTES, UNREAD_WATCHES_MAX,
+        WATCH_BATCH_COUNTED_MAX_BYTES, WATCH_BYTES,
         scaled::{OPEN_WATCHES_BYTES, UNREAD_WATCHES_BYTES},
     },
     status::ApiError,
@@ -36,23 +37,54 @@ pub(super) struct UnreadWatches {
     large: Arc<LargeEvents>,
 }
 
-/// Slots of large shared events that are not sent yet, by the addresses of the budget and of the event.
+/// Slots of large shared events that are not sent yet, by the addresses of the budget and of the event, and by its size.
 ///
 /// An unread event stays in memory after the cache has dropped it. So it counts once for each tenant.
 #[derive(Default)]
-struct LargeEvents(Mutex<BTreeMap<(usize, usize), Weak<Slot>>>);
+struct LargeEvents(Mutex<BTreeMap<(usize, usize, usize), Weak<Slot>>>);
 
 impl LargeEvents {
-    fn slot(&self, budget: &Arc<Budget>, event: &[u8]) -> Option<Arc<Slot>> {
-        let key = (Arc::as_ptr(budget).addr(), event.as_ptr().addr());
+    fn slot(&self, budget: &Arc<Budget>, address: usize, bytes: usize) -> Option<Arc<Slot>> {
+        let key = (Arc::as_ptr(budget).addr(), address, bytes);
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(slot) = slots.get(&key).and_then(Weak::upgrade) {
             return Some(slot);
         }
-        let slot = Arc::new(budget.slot_of(event.len())?);
+        let slot = Arc::new(budget.slot_of(bytes)?);
         slots.retain(|_, slot| slot.strong_count() > 0);
         slots.insert(key, Arc::downgrade(&slot));
         Some(slot)
+    }
+}
+
+/// Counts the objects that a watch has read from the store, but not encoded yet.
+pub(super) struct CountedBatch {
+    unshared: Arc<Budget>,
+    large: Arc<LargeEvents>,
+    slot: Option<Arc<Slot>>,
+}
+
+impl CountedBatch {
+    /// Counts these objects instead of the former ones. Watches of a tenant with the same objects share a slot.
+    ///
+    /// # Errors
+    /// `ServiceUnavailable` if they do not fit. Clients then resume the watch.
+    pub(super) fn hold<'a>(&mut self, objects: impl Iterator<Item = &'a Arc<WatchObject>>) -> Result<(), ApiError> {
+        self.slot = None;
+        let (mut addresses, mut bytes) = (0_usize, 0);
+        for object in objects {
+            addresses = addresses.wrapping_add(Arc::as_ptr(object).addr());
+            bytes += object.size_bytes();
+        }
+        if bytes > SHARED_EVENT_UNCOUNTED_BYTES {
+            let slot = self
+                .large
+                .slot(&self.unshared, addresses, bytes.min(WATCH_BATCH_COUNTED_MAX_BYTES));
+            self.slot = Some(
+                slot.ok_or_else(|| ApiError::unavailable("too many events are unread; read or close other watches"))?,
+            );
+        }
+        Ok(())
     }
 }
 
@@ -123,6 +155,15 @@ impl Registry {
 }
 
 impl WatchTicket {
+    /// Returns `None` for a caller without limits.
+    pub(super) fn batch(&self) -> Option<CountedBatch> {
+        self.0.as_ref().map(|watch| CountedBatch {
+            unshared: Arc::clone(&watch.unshared),
+            large: Arc::clone(&watch.large),
+            slot: None,
+        })
+    }
+
     /// Returns the slot of the starting watch. The watch holds on to it while its first object waits to be encoded.
     pub(crate) fn starting(&self) -> Weak<Slot> {
         self.0.as_ref().map_or_else(Weak::new, |watch| watch.slot.clone())
@@ -153,7 +194,10 @@ impl CountedWatch {
         if bytes.is_unique() {
             bytes = Arc::new(self.unshared.slot_of(bytes.len())?).held_by(bytes);
         } else if bytes.len() > SHARED_EVENT_UNCOUNTED_BYTES {
-            bytes = self.large.slot(&self.unshared, &bytes)?.held_by(bytes);
+            bytes = self
+                .large
+                .slot(&self.unshared, bytes.as_ptr().addr(), bytes.len())?
+                .held_by(bytes);
         }
         let slot = self
             .slot
@@ -198,6 +242,31 @@ mod tests {
         assert!(first(shared.clone()).await.is_some());
         drop(held);
         assert!(first(shared).await.is_some());
+    }
+
+    #[test]
+    fn objects_count_before_they_are_encoded() {
+        let watches = UnreadWatches::default();
+        let [mut one, mut same, mut other] =
+            [(); 3].map(|()| watches.ticket("ann", 0).expect("room").batch().expect("counted"));
+        let [first, second] = [1, 2].map(|revision| {
+            let (ops, key) = (
+                crate::admission::ops_of("", "pods"),
+                trireme_logic::object::ObjectKey::new("shop", "web"),
+            );
+            let value = Bytes::from(vec![0; WATCH_BATCH_COUNTED_MAX_BYTES + 1]);
+            [Arc::new(WatchObject::alone(crate::registry::Stored::new(
+                ops, key, value, revision,
+            )))]
+        });
+        let budget = watches.unshared.of("ann");
+        let _others = budget
+            .slot_of(UNREAD_WATCHES_BYTES.each.now() - WATCH_BATCH_COUNTED_MAX_BYTES)
+            .expect("room");
+        assert!(one.hold(first.iter()).is_ok() && same.hold(first.iter()).is_ok());
+        assert!(other.hold(second.iter()).is_err());
+        drop(same);
+        assert!(one.hold(std::iter::empty()).is_ok() && other.hold(second.iter()).is_ok());
     }
 
     #[test]

@@ -21,6 +21,7 @@ use super::{
     read::Progress,
     shared_events::{SharedEvent, SharedEvents},
     topics,
+    unread_watches::{CountedBatch, WatchTicket},
     watch_object::WatchObject,
 };
 use crate::{
@@ -76,6 +77,8 @@ pub struct ObjectWatch {
     ops: &'static dyn KindOps,
     selection: Selection,
     pending: VecDeque<WatchChange>,
+    /// Counts the last batch of events for the caller.
+    counted: Option<CountedBatch>,
     bookmarks: bool,
     /// All changes up to this revision are delivered or in `pending`.
     position: Revision,
@@ -137,6 +140,7 @@ impl Registry {
             ops,
             selection: request.selection,
             pending,
+            counted: None,
             bookmarks: request.bookmarks,
             position,
             told: position,
@@ -204,11 +208,17 @@ fn too_old(error: KvError) -> ApiError {
 }
 
 impl ObjectWatch {
+    /// Counts the events that wait in this watch for the holder of a ticket.
+    pub(crate) fn counted_for(mut self, ticket: &WatchTicket) -> Self {
+        self.counted = ticket.batch();
+        self
+    }
+
     /// Waits for the next event.
     ///
     /// # Errors
-    /// `Expired` if the watch is too far behind; `ServiceUnavailable` if the server stops or is cut off; `Forbidden` or
-    /// `Unauthorized` if the caller may not watch any more. The watch has then ended.
+    /// `Expired` if the watch is too far behind; `ServiceUnavailable` if the server stops, is cut off, or has no room for the events;
+    /// `Forbidden` or `Unauthorized` if the caller may not watch any more. The watch has then ended.
     pub async fn next(&mut self) -> Result<WatchChange, ApiError> {
         loop {
             if let Some(change) = self.pending.pop_front() {
@@ -224,6 +234,7 @@ impl ObjectWatch {
                 self.convert().await?;
                 continue;
             }
+            self.count_waiting()?;
             let untold = self.bookmarks && self.position > self.told;
             let batch = tokio::select! {
                 biased;
@@ -249,7 +260,24 @@ impl ObjectWatch {
                 }
             }
             self.position = self.position.max(batch.progress);
+            self.count_waiting()?;
         }
+    }
+
+    /// Counts the events that wait now, instead of the former ones.
+    fn count_waiting(&mut self) -> Result<(), ApiError> {
+        let Some(counted) = &mut self.counted else {
+            return Ok(());
+        };
+        let pending = self.pending.iter().filter_map(|change| match change {
+            WatchChange::Added(told) | WatchChange::Modified(told) | WatchChange::Deleted(told) => Some(told),
+            WatchChange::Bookmark { .. } => None,
+        });
+        let unconverted = self
+            .unconverted
+            .iter()
+            .flat_map(|(_, event)| event.before.iter().chain(&event.after));
+        counted.hold(pending.chain(unconverted))
     }
 
     /// Adds a change to the pending ones, if the client selects it.

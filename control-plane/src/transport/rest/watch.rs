@@ -78,7 +78,7 @@ pub(super) async fn pieces(
     });
     // Boxed, because the state moves with every event.
     let watching = Box::new(Watching {
-        watch,
+        watch: watch.counted_for(&ticket),
         starting: ticket.starting(),
         form,
         effort: Effort::of(permit),

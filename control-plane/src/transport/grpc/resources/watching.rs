@@ -54,7 +54,7 @@ pub(super) async fn watch(
     let watch = registry.watch(permit, info.ops(), wanted).await?;
     // Boxed, because the state moves with every event.
     let watching = Box::new(Watching {
-        watch,
+        watch: watch.counted_for(&ticket),
         starting: ticket.starting(),
         answer,
         effort: Effort::of(permit),
