@@ -571,8 +571,8 @@ pub const PORT_UNFINISHED_BYTES: usize = 512 << 20;
 /// Number of unsent responses that each connection can have, whatever others do.
 pub const CONNECTION_UNSENT_RESPONSES: usize = 2;
 
-/// Size that each further one counts among the unfinished messages of its caller, in bytes. A larger error counts with its size, and a
-/// larger result also has a reservation.
+/// Size that each further one counts among the unfinished messages of its caller, in bytes. A larger one counts with its size,
+/// unless it has a reservation.
 pub const UNSENT_RESPONSE_BYTES: usize = 16 << 10;
 
 /// Number of unfinished requests without credentials that each address can have, whatever others do.

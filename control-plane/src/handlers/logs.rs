@@ -10,7 +10,7 @@ use trireme_proto::{
     v1::{FetchLogs, LogsChunk, LogsRequest},
 };
 
-use super::streams::{STREAMS, admit_stream};
+use super::streams::admit_stream_of;
 use crate::{
     admission::ops_of,
     auth::{Permit, Subresource},
@@ -61,7 +61,7 @@ pub(crate) async fn logs(
     let slot = if permit.identity().may(ALL_LOGS) {
         None
     } else {
-        Some(admit_stream(&STREAMS.of_tenant(permit.identity()))?)
+        Some(admit_stream_of(permit.identity())?)
     };
     let mut chunks = source.logs(&spec.node_name, fetch).await?;
     if let Some(slot) = slot {

@@ -37,4 +37,4 @@ pub(crate) use metrics::read_metrics;
 pub(crate) use proxy::{ProxyTarget, unreachable};
 pub(crate) use review::answer as answer_review;
 pub(crate) use service_connector::EndpointConnector;
-pub(crate) use streams::{PodOnNode, PodPorts, admit_stream};
+pub(crate) use streams::{PodOnNode, PodPorts, admit_stream, admit_stream_of};

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Counts the logs and streams of each tenant. Each holds unread data in both directions.
-pub(super) static STREAMS: LazyLock<CallerBudgets> = LazyLock::new(|| CallerBudgets::scaled(POD_STREAMS));
+static STREAMS: LazyLock<CallerBudgets> = LazyLock::new(|| CallerBudgets::scaled(POD_STREAMS));
 
 /// Counts a new log or stream, or the connection that carries it.
 pub(crate) fn admit_stream(budget: &Arc<Budget>) -> Result<Slot, ApiError> {
@@ -28,6 +28,11 @@ pub(crate) fn admit_stream(budget: &Arc<Budget>) -> Result<Slot, ApiError> {
     budget
         .slot()
         .ok_or_else(|| ApiError::too_many_requests(message, BODY_RETRY))
+}
+
+/// Counts a new log or stream of a caller.
+pub(crate) fn admit_stream_of(identity: &Identity) -> Result<Slot, ApiError> {
+    admit_stream(&STREAMS.of_tenant(identity))
 }
 
 /// A pod that has a node.

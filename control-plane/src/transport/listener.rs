@@ -35,7 +35,7 @@ use super::{
     heads::{CountedHead, QueuedRequests},
     held_body::HeldBody,
     intake::{Intake, LimitedStream, PollBytes},
-    unsent::UnsentResponses,
+    unsent::{BodyMemory, UnsentResponses},
 };
 use crate::{
     auth::{Budget, Credentials, Identity, Peer, Role},
@@ -435,8 +435,9 @@ async fn serve_http(
 }
 
 /// Returns the memory reservation of a response when the client has received it.
-fn release_room(response: Response<Body>, stalled: &CancellationToken) -> Response<Body> {
+fn release_room(mut response: Response<Body>, stalled: &CancellationToken) -> Response<Body> {
     if flow_control::has_reservation(&response) {
+        response.extensions_mut().insert(BodyMemory::Covered);
         flow_control::into_reserved(response, stalled).map(Body::new)
     } else {
         response

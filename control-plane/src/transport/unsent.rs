@@ -1,12 +1,15 @@
 //! Counts the responses that wait in a connection for their client (invariant I9).
 //!
-//! A client that keeps its windows closed can make each stream hold a response. Large results have reservations of their own, but
-//! errors and many small responses would fill the memory, too. HTTP/2 drops a body before it has sent the data, so the data itself
-//! holds the slot.
+//! A client that keeps its windows closed can make each stream hold a response. So each response counts with its size, unless its
+//! handler declares a [`BodyMemory`]. HTTP drops a body before it has sent the data, so the data itself holds the slot. The limits of a
+//! stream end with its body, so the data that is unsent then counts here.
 
 use std::{
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicUsize, Ordering},
+    },
     task::{Context, Poll},
 };
 
@@ -20,6 +23,15 @@ use crate::{
     auth::{Budget, Slot},
     limits,
 };
+
+/// Response extension for a body whose size is not the memory that it adds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum BodyMemory {
+    /// The body has a reservation, or all responses share it.
+    Covered,
+    /// The body comes in pieces from another server.
+    Relayed,
+}
 
 /// Unsent responses of one connection.
 #[derive(Debug, Clone)]
@@ -42,40 +54,76 @@ impl UnsentResponses {
         version: Version,
         sender: Option<&BodySender>,
     ) -> Response<Body> {
+        let memory = response.extensions().get::<BodyMemory>().copied();
+        let whole = response.body().size_hint().exact().filter(|_| memory.is_none());
+        // The errors of gRPC are headers.
+        let headers: usize = response.headers().values().map(HeaderValue::len).sum();
+        let bytes = headers.saturating_add(usize::try_from(whole.unwrap_or(0)).unwrap_or(usize::MAX));
+        let slot = self.slot(bytes, version, sender);
+        let is_stream = whole.is_none() && memory != Some(BodyMemory::Covered);
+        let tail = is_stream.then(|| Tail {
+            connection: self,
+            version,
+            sender: sender.cloned(),
+            bytes: AtomicUsize::new(0),
+            slot: OnceLock::new(),
+        });
+        held_until_sent(response, slot, tail)
+    }
+
+    fn slot(&self, bytes: usize, version: Version, sender: Option<&BodySender>) -> Option<Slot> {
         let of_caller = |bytes| self.allowance.take(bytes, sender);
-        let slot = match unreserved_bytes(&response) {
-            bytes if bytes > limits::UNSENT_RESPONSE_BYTES => of_caller(bytes),
+        if bytes > limits::UNSENT_RESPONSE_BYTES {
+            of_caller(bytes)
+        } else if version == Version::HTTP_2 {
+            self.own.slot().or_else(|| of_caller(limits::UNSENT_RESPONSE_BYTES))
+        } else {
             // HTTP/1.1 has one response at a time.
-            _ if version != Version::HTTP_2 => None,
-            _ => self.own.slot().or_else(|| of_caller(limits::UNSENT_RESPONSE_BYTES)),
-        };
-        match slot {
-            Some(slot) => held_until_sent(response, slot),
-            None => response,
+            None
         }
     }
 }
 
-/// Returns the size of the parts that no handler reserves: the body of an error, and the headers, in which gRPC has its errors.
-fn unreserved_bytes(response: &Response<Body>) -> usize {
-    let is_error = response.status().is_client_error() || response.status().is_server_error();
-    let body = if is_error {
-        response.body().size_hint().lower()
-    } else {
-        0
-    };
-    let headers: usize = response.headers().values().map(HeaderValue::len).sum();
-    headers.saturating_add(usize::try_from(body).unwrap_or(usize::MAX))
+/// Data that a stream has handed over, and that the connection has not sent.
+struct Tail {
+    connection: UnsentResponses,
+    version: Version,
+    sender: Option<BodySender>,
+    bytes: AtomicUsize,
+    /// Counts the data once the body is dropped.
+    slot: OnceLock<Option<Slot>>,
+}
+
+/// Data of one frame.
+struct Piece {
+    data: Bytes,
+    tail: Option<Arc<Tail>>,
+    _slot: Option<Arc<Slot>>,
+}
+
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+impl Drop for Piece {
+    fn drop(&mut self) {
+        if let Some(tail) = &self.tail {
+            tail.bytes.fetch_sub(self.data.len(), Ordering::Relaxed);
+        }
+    }
 }
 
 /// Keeps `slot` until the response is sent, or until its body waits for more data. A stream has limits of its own.
-fn held_until_sent(mut response: Response<Body>, slot: Slot) -> Response<Body> {
-    let slot = Arc::new(slot);
+fn held_until_sent(mut response: Response<Body>, slot: Option<Slot>, tail: Option<Tail>) -> Response<Body> {
+    let slot = slot.map(Arc::new);
     if !response.body().is_end_stream() {
-        let slot = Some(slot);
-        return response.map(|body| Body::new(UnsentBody { body, slot }));
+        let tail = tail.map(Arc::new);
+        return response.map(|body| Body::new(UnsentBody { body, slot, tail }));
     }
-    if let Some(value) = response.headers_mut().values_mut().next()
+    if let Some(slot) = slot
+        && let Some(value) = response.headers_mut().values_mut().next()
         && let Ok(mut holding) = HeaderValue::from_maybe_shared(slot.held_by(value.clone()))
     {
         // The table of HPACK would keep any other value.
@@ -89,6 +137,32 @@ struct UnsentBody {
     body: Body,
     /// `None` once the body had to wait.
     slot: Option<Arc<Slot>>,
+    tail: Option<Arc<Tail>>,
+}
+
+impl UnsentBody {
+    fn piece(&self, data: Bytes) -> Bytes {
+        if let Some(tail) = &self.tail {
+            tail.bytes.fetch_add(data.len(), Ordering::Relaxed);
+        }
+        Bytes::from_owner(Piece {
+            data,
+            tail: self.tail.clone(),
+            _slot: self.slot.clone(),
+        })
+    }
+}
+
+impl Drop for UnsentBody {
+    fn drop(&mut self) {
+        let Some(tail) = &self.tail else { return };
+        let counted = self.slot.as_ref().map_or(0, |_| limits::UNSENT_RESPONSE_BYTES);
+        let bytes = tail.bytes.load(Ordering::Relaxed);
+        if bytes > counted {
+            tail.slot
+                .get_or_init(|| tail.connection.slot(bytes, tail.version, tail.sender.as_ref()));
+        }
+    }
 }
 
 impl hyper::body::Body for UnsentBody {
@@ -100,15 +174,10 @@ impl hyper::body::Body for UnsentBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(context);
-        match (polled, &self.slot) {
-            (Poll::Ready(Some(Ok(frame))), Some(slot)) => {
-                Poll::Ready(Some(Ok(frame.map_data(|data| Arc::clone(slot).held_by(data)))))
-            }
-            (polled, _) => {
-                self.slot = None;
-                polled
-            }
+        if polled.is_pending() {
+            self.slot = None;
         }
+        polled.map_ok(|frame| frame.map_data(|data| self.piece(data)))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -132,7 +201,7 @@ mod tests {
     fn counted(body: Body) -> (Arc<Budget>, Response<Body>) {
         let budget = Budget::new(1);
         let response = Response::builder().header(CONTENT_TYPE, "text/plain").body(body);
-        let response = held_until_sent(response.expect("a response"), budget.slot().expect("room"));
+        let response = held_until_sent(response.expect("a response"), budget.slot(), None);
         (budget, response)
     }
 
@@ -153,27 +222,52 @@ mod tests {
     }
 
     #[test]
-    fn a_large_error_counts_with_its_size() {
+    fn a_large_response_counts_with_its_size() {
         const SIZE: usize = 8 * limits::UNSENT_RESPONSE_BYTES;
-        let of_rest: fn() -> _ = || Response::builder().status(422).body(Body::from(vec![b'x'; SIZE]));
+        let of_rest: fn() -> _ = || Response::builder().body(Body::from(vec![b'x'; SIZE]));
         let of_grpc: fn() -> _ = || {
             Response::builder()
                 .header("grpc-message", "x".repeat(SIZE))
                 .body(Body::empty())
         };
-        for (error, version) in [
+        for (response, version) in [
             (of_rest, Version::HTTP_11),
             (of_rest, Version::HTTP_2),
             (of_grpc, Version::HTTP_2),
         ] {
             let stalled = CancellationToken::new();
             let connection = UnsentResponses::new(Allowance::new(Some(Budget::new(SIZE)), stalled.clone()));
-            let respond = || connection.clone().count(error().expect("a response"), version, None);
+            let respond = || connection.clone().count(response().expect("a response"), version, None);
             drop(respond());
             let _unsent = respond();
             assert!(!stalled.is_cancelled(), "{version:?}");
             drop(respond());
             assert!(stalled.is_cancelled(), "{version:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_unsent_end_of_a_stream_counts_unless_it_is_covered() {
+        const SIZE: usize = 8 * limits::UNSENT_RESPONSE_BYTES;
+        let streamed = Body::from_stream(stream::iter([Ok::<_, axum::Error>(vec![0; SIZE])]));
+        for (body, memory, counts) in [
+            (streamed, None, true),
+            (Body::from(vec![0; SIZE]), Some(BodyMemory::Relayed), true),
+            (Body::from(vec![0; SIZE]), Some(BodyMemory::Covered), false),
+        ] {
+            let caller = Budget::new(SIZE);
+            let connection = UnsentResponses::new(Allowance::new(Some(caller.clone()), CancellationToken::new()));
+            let mut response = Response::new(body);
+            if let Some(memory) = memory {
+                response.extensions_mut().insert(memory);
+            }
+            let mut body = connection.count(response, Version::HTTP_2, None).into_body();
+            let frame = body.frame().await;
+            assert!(caller.slot().is_some(), "{memory:?}");
+            drop(body);
+            assert_eq!(caller.slot().is_none(), counts, "{memory:?}");
+            drop(frame);
+            assert!(caller.slot().is_some(), "{memory:?}");
         }
     }
 

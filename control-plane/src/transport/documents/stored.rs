@@ -11,6 +11,8 @@ use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use sha2::{Digest, Sha256};
 
+use crate::transport::unsent::BodyMemory;
+
 /// A compressed document.
 pub(super) struct Stored {
     gzip: Bytes,
@@ -85,6 +87,7 @@ impl Stored {
         } else {
             self.plain().into_response()
         };
+        response.extensions_mut().insert(BodyMemory::Covered);
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
         headers.insert(header::VARY, HeaderValue::from_static("Accept, Accept-Encoding"));

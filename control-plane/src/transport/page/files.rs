@@ -14,7 +14,7 @@ use bytes::Bytes;
 use flate2::read::GzDecoder;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 
-use crate::transport::rest::accepts_gzip;
+use crate::transport::{rest::accepts_gzip, unsent::BodyMemory};
 
 /// Names and compressed contents.
 type Files = &'static [(&'static str, &'static [u8])];
@@ -40,6 +40,7 @@ const HEADERS: [(&str, &str); 7] = [
 
 pub(super) async fn serve(uri: Uri, headers: HeaderMap) -> Response {
     let mut response = file(FILES, uri.path(), accepts_gzip(&headers));
+    response.extensions_mut().insert(BodyMemory::Covered);
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }

@@ -10,9 +10,13 @@ use super::{headers, passed_on, permitted_body::until, take_over, verb_of};
 use crate::{
     aggregation::AggregatedServers,
     auth::{Identity, PermissionEnd, RawRequest, Verb, authorize_external},
-    handlers::unreachable,
+    handlers::{admit_stream_of, unreachable},
     status::ApiError,
-    transport::rest::{RestService, path::Place, query::Query},
+    transport::{
+        held_body::HeldBody,
+        rest::{RestService, path::Place, query::Query},
+        unsent::BodyMemory,
+    },
 };
 
 /// Returns the aggregated API server for a path; `None` if this server answers itself.
@@ -65,18 +69,23 @@ pub(in crate::transport) async fn pass_to_api_server(
     body: Body,
     end: PermissionEnd,
 ) -> Result<Response, ApiError> {
-    let user = Identity::of(&parts.extensions)?.user_info();
+    let identity = Identity::of(&parts.extensions)?;
     if !api.is_available {
         return Err(ApiError::unavailable(format!(
             "the API server for {} is not available",
             api.api_version()
         )));
     }
+    // Each request has a stream into a pod, and every account may ask for discovery.
+    let slot = admit_stream_of(identity)?;
     let request = passed_on(parts, parts.uri.path(), until(body, &end))?;
-    let mut response = servers.send(api, user, request).await.map_err(unreachable)?;
+    let mut response = servers
+        .send(api, identity.user_info(), request)
+        .await
+        .map_err(unreachable)?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let backend = hyper::upgrade::on(&mut response);
-        return take_over(parts, backend, response.map(|_| Body::empty()), end);
+        return take_over(parts, backend, response.map(|_| Body::empty()), end, Some(slot));
     }
     if response.status().is_redirection() && response.headers().contains_key(header::LOCATION) {
         // The client would send its credentials there.
@@ -86,7 +95,8 @@ pub(in crate::transport) async fn pass_to_api_server(
         return Ok(refused);
     }
     headers::clean_response(response.headers_mut());
-    Ok(response.map(|body| until(Body::new(body), &end)))
+    response.extensions_mut().insert(BodyMemory::Relayed);
+    Ok(response.map(|body| until(Body::new(HeldBody::new(Body::new(body), slot)), &end)))
 }
 
 #[cfg(test)]

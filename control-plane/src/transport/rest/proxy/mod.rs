@@ -19,10 +19,10 @@ use self::{links::Links, permitted_body::until};
 use super::{RestService, path::ProxiedPath};
 use crate::{
     aggregation::exchange,
-    auth::{Identity, Peer, PermissionEnd, RawRequest, RequestPermit, Verb},
+    auth::{Identity, Peer, PermissionEnd, RawRequest, RequestPermit, Slot, Verb},
     handlers::{ProxyTarget, review_proxy, unreachable},
     status::ApiError,
-    transport::{handover::Handover, headers::text},
+    transport::{handover::Handover, headers::text, unsent::BodyMemory},
 };
 
 impl RestService {
@@ -75,8 +75,9 @@ impl RestService {
         let mut response = exchange(connection, request).await.map_err(unreachable)?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let backend = hyper::upgrade::on(&mut response);
-            return take_over(parts, backend, response.map(|_| Body::empty()), end);
+            return take_over(parts, backend, response.map(|_| Body::empty()), end, None);
         }
+        response.extensions_mut().insert(BodyMemory::Relayed);
         headers::clean_response(response.headers_mut());
         headers::redirect_through(response.headers_mut(), &links);
         Ok(page::with_links(
@@ -125,8 +126,14 @@ fn passed_on(parts: &Parts, path: &str, body: Body) -> Result<Request<Body>, Api
     Ok(request)
 }
 
-/// Returns the target's answer that the protocol changes, and connects both sides afterwards.
-fn take_over(parts: &Parts, backend: OnUpgrade, response: Response, end: PermissionEnd) -> Result<Response, ApiError> {
+/// Returns the target's answer that the protocol changes, and connects both sides afterwards. Keeps `slot` for that long.
+fn take_over(
+    parts: &Parts,
+    backend: OnUpgrade,
+    response: Response,
+    end: PermissionEnd,
+    slot: Option<Slot>,
+) -> Result<Response, ApiError> {
     let extensions = &parts.extensions;
     let (Some(upgrade), Some(handover)) = (extensions.get::<OnUpgrade>(), extensions.get::<Handover>()) else {
         return Err(ApiError::bad_request("a change of the protocol needs HTTP/1.1"));
@@ -136,6 +143,7 @@ fn take_over(parts: &Parts, backend: OnUpgrade, response: Response, end: Permiss
         if let Ok(backend) = backend.await {
             let _ = tokio::io::copy_bidirectional(&mut client, &mut TokioIo::new(backend)).await;
         }
+        drop(slot);
     });
     Ok(response)
 }

@@ -12,7 +12,7 @@ use axum::{
 use super::{https::HttpsServer, watches::Frames};
 
 use super::*;
-use crate::auth::Peer;
+use crate::{auth::Peer, limits::scaled::POD_STREAMS};
 
 const SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const SERVICE: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1.fish.example.com";
@@ -79,7 +79,7 @@ async fn tell(admin: &Http<'_>, status: &str) {
     tokio::time::timeout(PATIENCE, noticed).await.expect("it is noticed");
 }
 
-async fn a_watch_ends_with_its_permission(admin: &Http<'_>, ann: &Http<'_>) {
+async fn watches_have_a_limit_and_end_with_their_permission(admin: &Http<'_>, ann: &Http<'_>) {
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let rule = json!({"apiGroups": ["fish.example.com"], "resources": ["fish"], "verbs": ["watch"]});
     let role = json!({"metadata": {"name": "fish"}, "rules": [rule]});
@@ -92,6 +92,13 @@ async fn a_watch_ends_with_its_permission(admin: &Http<'_>, ann: &Http<'_>) {
     }
     let watch = ann.open(Method::GET, &format!("{API}/fish?watch=1"), &[], "").await;
     assert_eq!(watch.status(), StatusCode::OK);
+    let mut more = Vec::new();
+    for _ in 1..POD_STREAMS.each.now() {
+        more.push(ann.open(Method::GET, &format!("{API}/fish?watch=1"), &[], "").await);
+    }
+    let surplus = ann.open(Method::GET, &format!("{API}/fish?watch=1"), &[], "").await;
+    assert_eq!(surplus.status(), 429, "open requests count as streams");
+    assert_eq!(admin.get(API).await.code, 200);
     admin.delete(&format!("{rbac}/clusterrolebindings/fish")).await.good();
     let ended = tokio::time::timeout(PATIENCE, watch.into_body().collect()).await;
     assert!(ended.is_ok(), "the watch goes on");
@@ -129,7 +136,7 @@ async fn requests_reach_the_server_of_their_group_with_the_callers_name() {
     let words = "fish.fish.example.com \"nemo\" is forbidden: User \"ann\" cannot get resource \"fish\" in API group \
                  \"fish.example.com\" in the namespace \"default\"";
     assert_status(&refused, StatusCode::FORBIDDEN, "Forbidden", words);
-    a_watch_ends_with_its_permission(&admin, &user).await;
+    watches_have_a_limit_and_end_with_their_permission(&admin, &user).await;
 
     let (mut cluster, _) = server.admin().cluster().await.expect("connected");
     let request = ReadAuditRequest {
