@@ -56,6 +56,8 @@ pub(crate) async fn answer(
 fn prepared(identity: &Identity, namespace: &str, review: Decoded) -> Result<Box<dyn Object>, ApiError> {
     let mut review = review.into_object();
     let info = review.info();
+    // A binding in a namespace grants no review of the whole cluster.
+    let namespace = if info.namespaced { namespace } else { "" };
     may_ask(identity, &*review, namespace)?;
     if info.namespaced {
         place(&mut *review, namespace)?;
@@ -199,8 +201,14 @@ fn rules_in(authorizer: &Authorizer, user: &UserInfo, namespace: &str) -> Subjec
 mod tests {
     use bytes::Bytes;
     use serde_json::{Value, json};
-    use trireme_logic::kinds::review_by_resource;
-    use trireme_proto::v1::Encoding;
+    use trireme_logic::{
+        kinds::review_by_resource,
+        world::{Mutation, World},
+    };
+    use trireme_proto::{
+        api::rbac::v1::{ClusterRole, RoleBinding},
+        v1::Encoding,
+    };
 
     use super::*;
     use crate::{admission::Validation, auth::Peer, pki::Subject, status::Reason};
@@ -299,6 +307,40 @@ mod tests {
                 assert_eq!(answer["status"]["allowed"], json!(expected), "{plural} {question}");
                 assert_eq!(answer["metadata"].get("namespace").is_some(), !namespace.is_empty());
             }
+        }
+    }
+
+    #[test]
+    fn a_role_in_a_namespace_grants_only_local_reviews() {
+        let role = json!({"metadata": {"name": "all", "uid": "1"},
+            "rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]});
+        let binding = json!({"metadata": {"name": "all", "namespace": "shop", "uid": "2"},
+            "roleRef": {"kind": "ClusterRole", "name": "all"}, "subjects": [{"kind": "User", "name": "ann"}]});
+        let objects: Vec<Arc<dyn Object>> = vec![
+            Arc::new(serde_json::from_value::<ClusterRole>(role).expect("a role")),
+            Arc::new(serde_json::from_value::<RoleBinding>(binding).expect("a binding")),
+        ];
+        let (mut world, authorizer) = (World::new(), Arc::<Authorizer>::default());
+        for (revision, object) in (1..).zip(objects) {
+            let change = world.apply(Mutation::Put(object), revision).expect("a change");
+            authorizer.follow(&[Arc::new(change)], revision);
+        }
+        let peer = Peer::for_tests(Some(Subject::User {
+            name: "ann".into(),
+            groups: Vec::new(),
+        }));
+        let identity = peer.identity().expect("known").clone().authorized_by(authorizer);
+        let question = json!({"spec": {"user": "bob", "resourceAttributes": {"namespace": "shop"}}});
+        for (group, plural, refusal) in [
+            (AUTHORIZATION, "localsubjectaccessreviews", None),
+            (AUTHORIZATION, "subjectaccessreviews", Some(Reason::Forbidden)),
+            (AUTHENTICATION, "tokenreviews", Some(Reason::Forbidden)),
+        ] {
+            let ops = review_by_resource(group, "v1", plural).expect("a review");
+            let body = Bytes::from(question.to_string());
+            let review = Decoded::decode_review(ops, body, Encoding::Json, Validation::Ignore).expect("decoded");
+            let error = prepared(&identity, "shop", review).err();
+            assert_eq!(error.as_ref().map(ApiError::reason), refusal, "{plural}");
         }
     }
 
