@@ -423,7 +423,7 @@ fn identify_new(
 }
 
 /// Fills in the namespace and name of the request; those in the object must not differ.
-pub(super) fn place(request: Option<&RequestInfo>, info: &KindInfo, meta: &mut ObjectMeta) -> Result<(), ApiError> {
+pub(crate) fn place(request: Option<&RequestInfo>, info: &KindInfo, meta: &mut ObjectMeta) -> Result<(), ApiError> {
     if !info.namespaced {
         // Some clients send "default" for everything. Only the namespace of the request counts.
         meta.namespace.clear();

@@ -502,8 +502,9 @@ pub(crate) fn decode_token_request(
 pub(crate) async fn review_token_request(
     registry: &Registry,
     permit: &RequestPermit,
-    request: TokenRequest,
+    mut request: TokenRequest,
 ) -> Result<TokenRequest, ApiError> {
+    Object::set_defaults(&mut request);
     let kind = ("authentication.k8s.io", "v1", "TokenRequest");
     registry
         .review_order(permit, Operation::Create, kind, request, false)

@@ -65,7 +65,11 @@ impl Registry {
         }
         let mut context = self.policies.context(&namespace).await?;
         let what = (decoded.object().ops(), Subresource::None);
-        let key = ObjectKey::new(&*namespace, &*decoded.object().metadata().name);
+        // The body of an apply or an update need not repeat the name, and rules can select by it.
+        let mut key = target(permit, &decoded);
+        if key.name.is_empty() {
+            key.name.clone_from(&decoded.object().metadata().name);
+        }
         let reviewer = self.reviewer(permit, Operation::Create, what, &key, dry_run).await?;
         let mut decoded = self.owned_by_own_node(permit, decoded).await?;
         if let Some(reviewer) = &reviewer {

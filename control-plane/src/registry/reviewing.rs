@@ -20,7 +20,7 @@ use trireme_logic::{
     object::{KindOps, Object, ObjectKey},
     webhooks::is_exempt,
 };
-use trireme_proto::api::authentication::v1::UserInfo;
+use trireme_proto::api::{authentication::v1::UserInfo, meta::v1::ObjectMeta};
 use trireme_store::kv::Consistency;
 
 use super::{
@@ -31,7 +31,7 @@ use super::{
 use crate::{
     admission::{
         Decoded,
-        admit::{AdmissionContext, AdmittedChange, mutate_again, new_for_webhooks},
+        admit::{AdmissionContext, AdmittedChange, mutate_again, new_for_webhooks, place},
         change::ProposedChange,
         owners::Owners,
     },
@@ -230,6 +230,12 @@ impl Registry {
             return Ok(order);
         };
         let mut sent = serde_json::to_value(order).map_err(ApiError::webhook_failed)?;
+        if operation == Operation::Create {
+            // The request acts on the object in its path, so rules must not see other names.
+            let mut meta: ObjectMeta = serde_json::from_value(sent["metadata"].take()).unwrap_or_default();
+            place(Some(request), request.kind(), &mut meta)?;
+            sent["metadata"] = serde_json::to_value(meta).map_err(ApiError::webhook_failed)?;
+        }
         let (group, version, name) = kind;
         let separator = if group.is_empty() { "" } else { "/" };
         sent["apiVersion"] = format!("{group}{separator}{version}").into();

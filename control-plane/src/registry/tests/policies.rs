@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use trireme_logic::{
+    admission::Operation,
     kinds::Catalogue,
     testing::{custom_definition, labels, mk_owner, mk_replica_set},
 };
@@ -98,6 +99,45 @@ async fn parameters_can_be_of_a_custom_kind() {
         let pod = Decoded::internal(Box::new(mk_pod(name)));
         let created = harness.registry.create(&permit, pod, false).await;
         assert_eq!(created.is_ok(), is_allowed, "{name}: {created:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_policy_sees_the_names_in_the_path() {
+    let harness = Harness::new().await;
+    let mut rules = new_pods();
+    rules["resourceRules"][0]["resources"] = json!(["pods", "pods/eviction"]);
+    rules["resourceRules"][0]["resourceNames"] = json!(["db"]);
+    let policy: ValidatingAdmissionPolicy = serde_json::from_value(json!({"metadata": {"name": "names"}, "spec": {
+        "matchConstraints": rules,
+        "failurePolicy": "Ignore",
+        "validations": [{"expression": "object.metadata.namespace != 'default'"}],
+    }}))
+    .expect("a policy");
+    let binding = json!({"metadata": {"name": "all"}, "spec": {"policyName": "names", "validationActions": ["Deny"]}});
+    let binding: ValidatingAdmissionPolicyBinding = serde_json::from_value(binding).expect("a binding");
+    harness.create(policy).await.expect("created");
+    harness.create(binding).await.expect("created");
+    let registry = harness.registry.clone();
+    until(|| registry.waits_for_webhooks(&mk_pod("db"))).await;
+
+    let permit = admin(Verb::Create, "pods", "default", "db");
+    let unnamed = Decoded::internal(Box::new(mk_pod("")));
+    assert_eq!(reason(registry.create(&permit, unnamed, false).await), Reason::Denied);
+
+    let permit = admin(Verb::Create, "pods/eviction", "default", "db");
+    for (eviction, refusal) in [
+        (json!({}), Reason::Denied),
+        (json!({"metadata": {"namespace": "other"}}), Reason::BadRequest),
+    ] {
+        let reviewed = registry.review_order(
+            &permit,
+            Operation::Create,
+            ("policy", "v1", "Eviction"),
+            eviction,
+            false,
+        );
+        assert_eq!(reason(reviewed.await), refusal);
     }
 }
 
