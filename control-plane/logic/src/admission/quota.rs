@@ -166,8 +166,9 @@ pub fn charge(quota: &ResourceQuota, usage: &Usage) -> Result<Option<ResourceQuo
     charge_change(quota, &Usage::default(), usage)
 }
 
-/// Charges a quota for a change of an object, and releases what it no longer uses. Returns `None` if the quota does not
-/// change.
+/// Charges a quota for the growth of an object. Returns `None` if the quota does not change.
+///
+/// Only [`recalculate`] releases usage. The quota may not count the old object, such as a pod after its grace period.
 ///
 /// # Errors
 /// If the increase would exceed a limit or the usage is not yet computed.
@@ -204,13 +205,12 @@ pub fn charge_change(quota: &ResourceQuota, old: &Usage, new: &Usage) -> Result<
         let before = status.used.get(resource).map(amount).unwrap_or_default();
         let after = before + *change;
         let bound = hard.get(resource).map(amount).unwrap_or_default();
-        // Releasing is always possible, even if the limit is now below the usage.
-        if *change > Amount::ZERO && after > bound {
+        if after > bound {
             requested.0.insert(resource.clone(), *change);
             used.0.insert(resource.clone(), before);
             limited.0.insert(resource.clone(), bound);
         }
-        status.used.insert(resource.clone(), after.max(Amount::ZERO).into());
+        status.used.insert(resource.clone(), after.into());
     }
     if !requested.0.is_empty() {
         return Err(QuotaExceeded::Exceeded {
@@ -290,7 +290,7 @@ fn must_be_specified(
     Err(QuotaExceeded::Unspecified { quota, unspecified })
 }
 
-/// Returns the changes of each resource that the quota limits, without zeros.
+/// Returns the increases of the resources that the quota limits.
 fn delta(quota: &ResourceQuota, old: &Usage, new: &Usage) -> BTreeMap<String, Amount> {
     let hard = hard_of(quota);
     let mut delta: BTreeMap<String, Amount> = BTreeMap::new();
@@ -307,7 +307,7 @@ fn delta(quota: &ResourceQuota, old: &Usage, new: &Usage) -> BTreeMap<String, Am
             }
         }
     }
-    delta.retain(|_, amount| !amount.is_zero());
+    delta.retain(|_, amount| *amount > Amount::ZERO);
     delta
 }
 

@@ -631,16 +631,10 @@ fn changes_charge_the_difference() {
         json!({"requests.cpu": "1"})
     );
     assert!(change("500m", "601m").is_err());
-    // Releasing is possible even above the limit.
+    // An object can shrink above the limit. Only the controller releases its usage.
     let over = quota(json!({"requests.cpu": "1"}), json!({"requests.cpu": "5"}));
-    let less = charge_change(&over, &of("2"), &of("1"))
-        .expect("gives back")
-        .expect("changed");
-    assert_eq!(used_of(&less), json!({"requests.cpu": "4"}));
-    let gone = charge_change(&over, &of("2"), &Usage::default())
-        .expect("gives back")
-        .expect("changed");
-    assert_eq!(used_of(&gone), json!({"requests.cpu": "3"}));
+    assert_eq!(charge_change(&over, &of("2"), &of("1")), Ok(None));
+    assert_eq!(charge_change(&over, &of("2"), &Usage::default()), Ok(None));
 }
 
 #[test]

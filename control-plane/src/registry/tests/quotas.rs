@@ -124,7 +124,7 @@ async fn a_create_that_fails_charges_nothing() {
 }
 
 #[tokio::test]
-async fn a_change_that_takes_up_more_is_charged_and_what_it_gives_up_is_given_back() {
+async fn a_change_that_takes_up_more_is_charged_and_none_releases_usage() {
     let harness = Harness::new().await;
     let quota = ResourceQuota {
         metadata: mk_meta("ports"),
@@ -176,8 +176,8 @@ async fn a_change_that_takes_up_more_is_charged_and_what_it_gives_up_is_given_ba
         ("NodePort", 3, false, "0"),
         ("NodePort", 2, true, "2"),
         ("NodePort", 3, false, "2"),
-        ("NodePort", 1, true, "1"),
-        ("ClusterIP", 1, true, "0"),
+        ("NodePort", 1, true, "2"),
+        ("ClusterIP", 1, true, "2"),
     ] {
         let decoded = Decoded::internal(Box::new(service(kind, ports)));
         let outcome = harness.registry.update(&system(), decoded, false).await;
