@@ -51,7 +51,10 @@ pub fn check_escalation(
     if let Some(role) = object.downcast_ref::<ClusterRole>() {
         let old = old.and_then(|old| old.downcast_ref::<ClusterRole>());
         let aggregates = |role: &ClusterRole| role.aggregation_rule.is_some();
-        check_role(index, user, "clusterroles", object.metadata(), &role.rules)?;
+        if may_escalate(index, user, "clusterroles", object.metadata()) {
+            return Ok(());
+        }
+        require(index, user, "", &role.rules)?;
         if aggregates(role) || old.is_some_and(aggregates) {
             require(index, user, "", &everything())
                 .map_err(|_| forbidden("must have cluster-admin privileges to use the aggregationRule"))?;
@@ -59,7 +62,10 @@ pub fn check_escalation(
         return Ok(());
     }
     if let Some(role) = object.downcast_ref::<Role>() {
-        return check_role(index, user, "roles", object.metadata(), &role.rules);
+        if may_escalate(index, user, "roles", object.metadata()) {
+            return Ok(());
+        }
+        return require(index, user, &object.metadata().namespace, &role.rules);
     }
     let role = if let Some(binding) = object.downcast_ref::<ClusterRoleBinding>() {
         &binding.role_ref
@@ -76,13 +82,7 @@ pub fn check_escalation(
     )
 }
 
-fn check_role(
-    index: &RbacIndex,
-    user: &UserInfo,
-    resource: &str,
-    meta: &ObjectMeta,
-    rules: &[PolicyRule],
-) -> Result<(), EscalationError> {
+fn may_escalate(index: &RbacIndex, user: &UserInfo, resource: &str, meta: &ObjectMeta) -> bool {
     let access = Access {
         verb: "escalate",
         group: GROUP,
@@ -91,10 +91,7 @@ fn check_role(
         name: &meta.name,
         ..Access::default()
     };
-    if index.decide(user, access).is_some() {
-        return Ok(());
-    }
-    require(index, user, &meta.namespace, rules)
+    index.decide(user, access).is_some()
 }
 
 fn check_binding(index: &RbacIndex, user: &UserInfo, namespace: &str, role: &RoleRef) -> Result<(), EscalationError> {
@@ -284,9 +281,10 @@ mod tests {
         }
     }
 
-    /// In `shop`, `ann` may read and delete pods, and `bob` may bind and escalate roles.
+    /// In `shop`, `ann` may read and delete pods, and `bob` may bind and escalate roles. `joe` may escalate anywhere.
     fn index() -> RbacIndex {
         let (mut world, mut index) = (World::new(), RbacIndex::default());
+        let wide = binding("", "operator", "joe");
         let objects: Vec<Arc<dyn Object>> = vec![
             Arc::new(cluster_role("pods", vec![rule(&["get", "delete"], "pods")])),
             Arc::new(cluster_role("secrets", vec![rule(&["get"], "secrets")])),
@@ -296,6 +294,12 @@ mod tests {
             )),
             Arc::new(binding("shop", "pods", "ann")),
             Arc::new(binding("shop", "grant", "bob")),
+            Arc::new(cluster_role("operator", vec![rule(&["escalate"], "clusterroles")])),
+            Arc::new(ClusterRoleBinding {
+                metadata: wide.metadata,
+                subjects: wide.subjects,
+                role_ref: wide.role_ref,
+            }),
         ];
         for (revision, object) in (1..).zip(objects) {
             index.apply(&world.apply(Mutation::Put(object), revision).expect("a change"));
@@ -348,11 +352,12 @@ mod tests {
     }
 
     #[test]
-    fn aggregation_needs_everything() {
+    fn aggregation_needs_everything_or_escalate() {
         let mut role = cluster_role("new", Vec::new());
         assert!(check("ann", &role, None).is_ok());
         role.aggregation_rule = Some(AggregationRule::default());
         assert!(check("ann", &role, None).is_err());
+        assert!(check("joe", &role, None).is_ok());
         assert!(check("ann", &cluster_role("new", Vec::new()), Some(&role)).is_err());
     }
 
