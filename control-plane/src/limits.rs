@@ -193,7 +193,7 @@ const _: () = assert!(FOUND_MAX_BYTES + LIST_CHUNK_BYTES < LIST_PAGE_BYTES);
 /// Objects that are encoded before other tasks of the thread may run.
 pub const ENCODE_CHUNK_ITEMS: usize = 256;
 
-/// Maximum number of attempts of an update without precondition.
+/// Maximum number of attempts of an update or a patch without precondition.
 pub const WRITE_ATTEMPTS_MAX: usize = 64;
 
 /// Maximum number of attempts in which a new service or node guesses free addresses. Later attempts read all that are taken.
@@ -202,8 +202,8 @@ pub const CLAIM_GUESSES_MAX: usize = 32;
 /// Maximum number of attempts of an eviction whose pod or budget changes.
 pub const EVICTION_ATTEMPTS_MAX: usize = 20;
 
-/// Maximum number of attempts of a patch.
-pub const PATCH_ATTEMPTS_MAX: usize = 5;
+/// Maximum number of attempts of an apply while other requests create and delete its object.
+pub const APPLY_ATTEMPTS_MAX: usize = 5;
 
 /// Maximum number of suffixes that are tried for a generated name.
 pub const GENERATE_NAME_ATTEMPTS_MAX: usize = 8;

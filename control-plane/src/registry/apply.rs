@@ -75,10 +75,10 @@ impl Registry {
             manager: FieldManager::applier(permit.manager())?,
             force: request.force,
         };
-        let attempts = Attempts::of_patch(request.dry_run);
+        let attempts = Attempts::of_write(request.dry_run);
         let context = self.policies.around_change(permit, info, &key.namespace).await?;
         // Another request can create the object before a create, or delete it before an update.
-        for _ in 0..limits::PATCH_ATTEMPTS_MAX {
+        for _ in 0..limits::APPLY_ATTEMPTS_MAX {
             let mut warnings = Vec::new();
             let changed = self
                 .change(permit, ops, key, attempts, |current| {
@@ -155,7 +155,7 @@ impl Registry {
             manager: FieldManager::applier(permit.manager())?,
             force: request.force,
         };
-        let attempts = Attempts::of_patch(request.dry_run);
+        let attempts = Attempts::of_write(request.dry_run);
         let changed = self
             .change(permit, ops, key, attempts, |current| {
                 let decoded = self.applied_to(&applying, current, request.validation)?;

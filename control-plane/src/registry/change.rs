@@ -45,8 +45,6 @@ pub struct Changed {
 /// Options of the update loop.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Attempts {
-    /// Maximum number of attempts.
-    max: usize,
     /// Decides, but writes nothing.
     dry_run: bool,
     converted: Converted,
@@ -63,17 +61,8 @@ enum Converted {
 impl Attempts {
     pub(super) fn of_write(dry_run: bool) -> Self {
         Self {
-            max: limits::WRITE_ATTEMPTS_MAX,
             dry_run,
             converted: Converted::Clients,
-        }
-    }
-
-    /// Returns the options of a patch, which can be repeated more often.
-    pub(super) fn of_patch(dry_run: bool) -> Self {
-        Self {
-            max: limits::PATCH_ATTEMPTS_MAX,
-            ..Self::of_write(dry_run)
         }
     }
 
@@ -93,7 +82,7 @@ impl Attempts {
         }
     }
 
-    fn is_converted(&self, permit: &Permit) -> bool {
+    fn is_converted(self, permit: &Permit) -> bool {
         match self.converted {
             Converted::Nobody => false,
             Converted::Clients => permit.request_info().is_some(),
@@ -146,7 +135,7 @@ impl Registry {
         let mut was_overtaken = false;
         let mut context = self.claim_context(ops, false).await?;
         let is_converted = ops.info().is_custom() && attempts.is_converted(permit);
-        for _ in 0..attempts.max {
+        for _ in 0..limits::WRITE_ATTEMPTS_MAX {
             if is_converted {
                 self.convert(ops, &[&reading.stored]).await?;
             }

@@ -46,7 +46,7 @@ impl Registry {
         request: &PatchRequest,
     ) -> Result<(Changed, Vec<String>), ApiError> {
         permit.require(&[Verb::Patch], ops.info(), part, key)?;
-        let attempts = Attempts::of_patch(request.dry_run);
+        let attempts = Attempts::of_write(request.dry_run);
         let context = self.policies.around_change(permit, ops.info(), &key.namespace).await?;
         let patch = Patch::read(request.patch_type, &request.patch);
         // A malformed patch of a missing object is `NotFound`.

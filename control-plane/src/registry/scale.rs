@@ -73,7 +73,7 @@ impl Registry {
         dry_run: bool,
     ) -> Result<(Scale, Stored), ApiError> {
         permit.require(&[Verb::Patch], ops.info(), Subresource::Scale, key)?;
-        let attempts = Attempts::of_patch(dry_run);
+        let attempts = Attempts::of_write(dry_run);
         let changed = self
             .change(permit, ops, key, attempts, |current| {
                 let before = writable_scale_of(&**current.object()?)?;

@@ -261,13 +261,8 @@ async fn no_update_of_many_is_lost() {
                 &format!(r#"{{"data":{{"writer-{index}":"was here"}}}}"#),
             );
             let (ops, key) = (ops_of("", "configmaps"), in_default("settings"));
-            // A patch gives up after a few conflicts, and says so.
-            loop {
-                match registry.patch(&system(), ops, Subresource::None, &key, &request).await {
-                    Ok(_) => return,
-                    Err(error) => assert_eq!(error.reason(), Reason::Conflict),
-                }
-            }
+            let patched = registry.patch(&system(), ops, Subresource::None, &key, &request).await;
+            patched.expect("patched");
         })
     });
     for writer in futures::future::join_all(writers).await {
