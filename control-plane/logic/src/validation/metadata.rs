@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use prost::Message;
 use trireme_proto::api::meta::v1::{ObjectMeta, OwnerReference};
 
 use super::{AsJson, IMMUTABLE, labels, names, not_negative, report};
@@ -25,6 +26,7 @@ pub fn prepare_create(meta: &mut ObjectMeta) {
     meta.deletion_timestamp = None;
     meta.deletion_grace_period_seconds = None;
     meta.generation = 0;
+    drop_repeated_owners(meta);
 }
 
 /// Copies fields from `old` that a client may omit or must not change.
@@ -41,6 +43,15 @@ pub fn prepare_update(meta: &mut ObjectMeta, old: &ObjectMeta) {
     meta.generate_name.clone_from(&old.generate_name);
     meta.generation = old.generation;
     meta.self_link.clear();
+    drop_repeated_owners(meta);
+}
+
+/// Keeps the first of equal owner references, as Kubernetes does. Some operators append theirs at each pass.
+fn drop_repeated_owners(meta: &mut ObjectMeta) {
+    if meta.owner_references.len() > 1 {
+        let mut seen = BTreeSet::new();
+        meta.owner_references.retain(|owner| seen.insert(owner.encode_to_vec()));
+    }
 }
 
 /// Validates the metadata of an object. A generated name is already set.
@@ -184,5 +195,27 @@ fn finalizers(info: &KindInfo, finalizers: &[String], errors: &mut FieldErrors) 
             AsJson(&finalizers),
             "finalizer orphan and foregroundDeletion cannot be both set",
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equal_owners_count_once() {
+        let owner = |uid: &str| OwnerReference {
+            uid: uid.to_owned(),
+            ..OwnerReference::default()
+        };
+        let mut created = ObjectMeta {
+            owner_references: ["b", "a", "b"].map(owner).to_vec(),
+            ..ObjectMeta::default()
+        };
+        let mut updated = created.clone();
+        prepare_create(&mut created);
+        prepare_update(&mut updated, &created);
+        assert_eq!(created.owner_references, ["b", "a"].map(owner));
+        assert_eq!(updated, created);
     }
 }
