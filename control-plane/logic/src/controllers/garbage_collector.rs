@@ -193,7 +193,7 @@ fn collect(world: &World, key: &ObjectKey, outcome: &mut Outcome) {
 
 /// Removes references to owners that are deleted or waiting if another owner keeps the dependent. Otherwise deletes it.
 fn release_or_delete(world: &World, dependent: &dyn Object, outcome: &mut Outcome) {
-    let leaves = |owner: &OwnerReference| matches!(state_of(owner, dependent, world), Owner::Waiting | Owner::Gone);
+    let leaves = |owner: &OwnerReference| !keeps(owner, dependent, world);
     let meta = dependent.metadata();
     if !meta.owner_references.iter().all(leaves) {
         outcome.writes.push(without_owners(dependent, leaves));
@@ -266,6 +266,11 @@ fn delete_first(world: &World, owner: &dyn Object, outcome: &mut Outcome) {
     if !blocked {
         outcome.writes.push(without_finalizer(owner, FOREGROUND));
     }
+}
+
+/// True if the reference keeps an object in the namespace of `dependent` from being collected.
+pub(super) fn keeps(reference: &OwnerReference, dependent: &dyn Object, world: &World) -> bool {
+    matches!(state_of(reference, dependent, world), Owner::Solid | Owner::Misplaced)
 }
 
 /// Returns the state of an owner of `dependent`.

@@ -72,9 +72,12 @@ impl Controller for StatefulSetController {
                 keys.extend(owners::controller_key::<StatefulSet>(object.metadata()));
             }
         }
-        if let Some((old, new)) = change.of::<PersistentVolumeClaim>()
-            && old.is_some()
-            && new.is_none_or(owners::is_terminating)
+        if let Some((Some(old), new)) = change.of::<PersistentVolumeClaim>()
+            && new.is_none_or(|new| {
+                // A claim with a further owner outlives its pod, and only loses that reference.
+                owners::is_terminating(new)
+                    || metadata_of(new).owner_references.len() < metadata_of(old).owner_references.len()
+            })
         {
             let sets = world.list::<StatefulSet>(namespace);
             let concerned = sets.filter(|set| claims::is_claim_of(set, &change.key.name));

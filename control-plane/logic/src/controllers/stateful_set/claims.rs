@@ -12,6 +12,7 @@ use trireme_proto::api::{
 use super::identity::{pod_name, set_and_ordinal};
 use crate::{
     controller::Write,
+    controllers::garbage_collector,
     facts::owners,
     kind::{Kind, metadata_of},
     object::ObjectKey,
@@ -98,7 +99,7 @@ pub(super) fn missing(world: &World, set: &StatefulSet, ordinal: i64) -> Vec<Per
                     labels,
                     annotations: from.annotations.clone(),
                     finalizers: from.finalizers.clone(),
-                    owner_references: owner(set, None).into_iter().collect(),
+                    owner_references: first_owners(world, set, from),
                     ..ObjectMeta::default()
                 }),
                 spec: template.spec.clone(),
@@ -106,6 +107,17 @@ pub(super) fn missing(world: &World, set: &StatefulSet, ordinal: i64) -> Vec<Per
             }
         })
         .collect()
+}
+
+/// Returns the owners of a new claim. Operators name their own object in the template, so that the claims go with it.
+fn first_owners(world: &World, set: &StatefulSet, template: &ObjectMeta) -> Vec<OwnerReference> {
+    let mut references = template.owner_references.clone();
+    // A claim with a deleted owner would be collected and made again without end.
+    references.retain(|reference| garbage_collector::keeps(reference, set, world));
+    if !references.iter().any(|reference| reference.controller == Some(true)) {
+        references.extend(owner(set, None));
+    }
+    references
 }
 
 /// Returns the updates that give the claims of a pod the owner that the retention policy asks for. `is_removed` is true

@@ -384,6 +384,22 @@ fn claims_go_with_surplus_pods_if_the_policy_says_so() {
 }
 
 #[test]
+fn claims_get_the_existing_owners_of_their_template() {
+    let harness = with_claims(13, "Delete", "Retain");
+    let mut set = harness.get::<StatefulSet>("default", "web").clone();
+    let existing = owners::controller_reference(harness.get::<Pod>("default", "web-0"));
+    let mut deleted = existing.clone();
+    deleted.uid.push('0');
+    let own = owners::controller_reference(&set);
+    for (given, expected) in [(existing.clone(), existing), (deleted, own)] {
+        let template = &mut set.spec.as_mut().unwrap().volume_claim_templates[0];
+        template.metadata.as_mut().unwrap().owner_references = vec![given];
+        let made = super::claims::missing(&harness.store, &set, 2);
+        assert_eq!(metadata_of(&made[0]).owner_references, [expected]);
+    }
+}
+
+#[test]
 fn a_missing_claim_of_a_pending_pod_is_made_again() {
     let mut harness = with_claims(15, "Retain", "Retain");
     let mut pod = harness.get::<Pod>("default", "web-1").clone();
