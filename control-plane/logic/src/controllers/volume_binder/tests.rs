@@ -299,6 +299,20 @@ fn a_volume_waits_for_the_claim_that_a_user_named() {
 }
 
 #[test]
+fn a_released_volume_of_a_driver_waits_for_it() {
+    let mut harness = Harness::new(0, 1);
+    let spec = json!({
+        "persistentVolumeReclaimPolicy": "Delete",
+        "hostPath": null,
+        "csi": {"driver": "disks.example.com", "volumeHandle": "1"},
+        "claimRef": {"namespace": "default", "name": "gone", "uid": "1"},
+    });
+    harness.create(volume("disk", "5Gi", &spec));
+    harness.settle();
+    assert_eq!(storage::volume_phase(harness.get("", "disk")), "Released");
+}
+
+#[test]
 fn released_volumes_are_kept_or_fail_and_lost_ones_are_missed() {
     let mut harness = Harness::new(0, 1);
     for (policy, expected) in [("Retain", "Released"), ("Delete", "Failed"), ("Recycle", "Failed")] {

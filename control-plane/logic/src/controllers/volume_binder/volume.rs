@@ -62,7 +62,8 @@ fn release(volume: &PersistentVolume) -> Outcome {
     }
     let name = &metadata_of(volume).name;
     let (reason, message) = match policy(volume) {
-        "Delete" if !is_provisioned(volume) => (
+        // The provisioner of a CSI driver also deletes volumes that were made by hand.
+        "Delete" if !is_provisioned(volume) && storage::csi_source(volume).is_none() => (
             "VolumeFailedDelete",
             format!("error getting deleter volume plugin for volume {name:?}: no deletable volume plugin matched"),
         ),
