@@ -73,6 +73,7 @@ impl Kind for PersistentVolumeClaim {
 
     fn prepare_update(&mut self, old: &Self) {
         self.status.clone_from(&old.status);
+        align_data_sources(self.spec.get_or_insert_default());
     }
 
     fn prepare_status_update(&mut self, old: &Self) {

@@ -222,6 +222,15 @@ fn both_fields_say_what_a_claim_is_filled_from() {
     assert_eq!(made(json!({"dataSourceRef": elsewhere})), (Value::Null, Value::Null));
 }
 
+#[test]
+fn a_clone_can_be_replaced_by_its_manifest() {
+    let source = json!({"kind": "PersistentVolumeClaim", "name": "old"});
+    let manifest = example("PersistentVolumeClaim", json!({"spec": {"dataSource": source}}));
+    let mut sent = super::object(&manifest);
+    sent.prepare_update(&*super::object(&created(&manifest)));
+    assert_eq!(json_of(&*sent)["spec"]["dataSourceRef"], source);
+}
+
 /// A volume with this source.
 fn volume(spec: Value) -> Value {
     let mut volume = example("PersistentVolume", json!({"spec": {"csi": null}}));
