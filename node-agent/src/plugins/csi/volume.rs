@@ -192,7 +192,13 @@ impl DriverVolume {
         match policy {
             Some("None") => false,
             Some("File") => true,
-            _ => !self.fs_type.is_empty() && self.access_modes.iter().any(|mode| mode == READ_WRITE_ONCE),
+            _ => {
+                !self.fs_type.is_empty()
+                    && self
+                        .access_modes
+                        .iter()
+                        .any(|mode| matches!(mode.as_str(), READ_WRITE_ONCE | "ReadWriteOncePod"))
+            }
         }
     }
 
@@ -342,6 +348,16 @@ mod tests {
             .attachments
             .insert("a".to_owned(), attachment(json!({"attached": true})));
         assert_eq!(waits(&with_attachment), None);
+    }
+
+    #[test]
+    fn a_volume_for_one_pod_belongs_to_its_group() {
+        let volume = DriverVolume {
+            fs_type: "ext4".to_owned(),
+            access_modes: vec!["ReadWriteOncePod".to_owned()],
+            ..DriverVolume::default()
+        };
+        assert!(volume.belongs_to_group(&references(&json!({}))));
     }
 
     #[test]
