@@ -293,7 +293,7 @@ fn system_info(runtime: &RuntimeVersion) -> NodeSystemInfo {
             .map(|text| text.trim().to_owned())
             .unwrap_or_default()
     };
-    let version = format!("v{}", trireme_proto::release::own().version);
+    let version = trireme_proto::release::kubernetes_version(&trireme_proto::release::own().version);
     NodeSystemInfo {
         machine_id: file("/etc/machine-id"),
         system_uuid: file("/sys/class/dmi/id/product_uuid"),

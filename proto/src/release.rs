@@ -14,6 +14,9 @@ const NEWEST_CLUSTER_VERSION: u32 = 1;
 /// Oldest cluster version that this program supports: the one before the newest, if there is one.
 const OLDEST_CLUSTER_VERSION: u32 = 1;
 
+/// Minor version of Kubernetes whose API this program has.
+pub const KUBERNETES_MINOR: &str = "36";
+
 /// Number of releases by which an agent may be older than its server.
 pub const AGENT_RELEASES_BEHIND_MAX: u32 = 2;
 
@@ -30,6 +33,11 @@ pub fn own() -> &'static Release {
         newest_cluster_version: NEWEST_CLUSTER_VERSION,
         architecture: std::env::consts::ARCH.to_owned(),
     })
+}
+
+/// Returns a version of Trireme in the form in which clients expect that of Kubernetes.
+pub fn kubernetes_version(version: &str) -> String {
+    format!("v1.{KUBERNETES_MINOR}.0+trireme-{version}")
 }
 
 /// Makes this process act as another release, for tests of upgrades. Has no effect after the first call of [`own`].

@@ -20,7 +20,7 @@ use trireme_client::{
 use trireme_proto::{
     TypedObject,
     api::{core::v1::ConfigMap, meta::v1::ObjectMeta},
-    release::own,
+    release::{kubernetes_version, own},
     v1::{CreateTokenRequest, JoinRole, ProgramRequest, Release, upgrades_client::UpgradesClient},
 };
 use trireme_tests::harness::{Cluster, ClusterOptions, PATIENCE, faults_trireme, free_ports, text, wait_until};
@@ -83,12 +83,12 @@ async fn fails(cluster: &Cluster, arguments: &[&str], words: &[&str]) -> Result<
 async fn all_run(cluster: &Cluster, release: &Release) -> Result<()> {
     wait_until(&format!("all to run {release}"), PATIENCE, || async {
         let servers = cluster.all_healthy().await?.into_iter();
-        let mut versions: BTreeSet<String> = servers.map(|server| format!("v{}", server.version)).collect();
+        let mut versions: BTreeSet<String> = servers.map(|server| kubernetes_version(&server.version)).collect();
         for node in cluster.items(&["nodes"]).await? {
             versions.insert(text(&node, "/status/nodeInfo/kubeletVersion").to_owned());
         }
         ensure!(
-            versions == BTreeSet::from([format!("v{}", release.version)]),
+            versions == BTreeSet::from([kubernetes_version(&release.version)]),
             "{versions:?}"
         );
         Ok(true)

@@ -4,13 +4,11 @@ use anyhow::Result;
 use clap::Args;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
+use trireme_proto::release::{KUBERNETES_MINOR, kubernetes_version};
 
 use crate::http::{Method, request};
 use crate::output::{OutputArgs, show};
 use crate::session::{ConnectArgs, Session};
-
-/// Minor version of Kubernetes whose kinds and commands this program has.
-const KUBERNETES_MINOR: &str = "36";
 
 /// Flags of `version`.
 #[derive(Debug, Args)]
@@ -44,7 +42,7 @@ fn client() -> Value {
     json!({
         "major": "1",
         "minor": KUBERNETES_MINOR,
-        "gitVersion": format!("v1.{KUBERNETES_MINOR}.0+trireme-{}", env!("CARGO_PKG_VERSION")),
+        "gitVersion": kubernetes_version(env!("CARGO_PKG_VERSION")),
         "platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
     })
 }

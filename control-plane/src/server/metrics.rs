@@ -7,7 +7,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use axum::Router;
 use futures::FutureExt;
 use trireme_logic::{kinds::api_service::AVAILABLE, state_metrics::StateMetrics, world::World};
-use trireme_proto::{api::apiregistration::v1::ApiService, prometheus::labels};
+use trireme_proto::{
+    api::apiregistration::v1::ApiService,
+    prometheus::labels,
+    release::{KUBERNETES_MINOR, kubernetes_version},
+};
 use trireme_store::{
     kv::Consistency,
     metrics::{Kind, Page},
@@ -19,9 +23,7 @@ use crate::{
     handlers::HeldCertificates,
     leader::LeaderMetrics,
     pki::details_of,
-    transport::{
-        KUBERNETES_MINOR, MetricsReaders, MetricsSource, StateMetricsSource, metrics_router, state_metrics_router,
-    },
+    transport::{MetricsReaders, MetricsSource, StateMetricsSource, metrics_router, state_metrics_router},
 };
 
 impl Server {
@@ -74,7 +76,7 @@ impl Server {
             page.count("trireme_audit_records_dropped_total", help, audit.dropped());
             let now = registry.environment().timestamp().as_millisecond() as f64 / 1_000.0;
             page.gauge("trireme_time_seconds", "Time of this server's clock.", now);
-            let version = format!("v1.{KUBERNETES_MINOR}.0+trireme-{VERSION}");
+            let version = kubernetes_version(VERSION);
             let build = labels(&[
                 ("git_version", version.as_str()),
                 ("major", "1"),

@@ -51,7 +51,7 @@ pub(crate) use profile::stop_profile;
 pub(crate) use recent_log::recent_log_router;
 pub(crate) use request_metrics::RequestMetrics;
 pub(crate) use rest::RestService;
-pub(crate) use routes::{KUBERNETES_MINOR, Readiness, api_router, identified, peer_router, quarantined_router};
+pub(crate) use routes::{Readiness, api_router, identified, peer_router, quarantined_router};
 
 #[cfg(test)]
 mod tests;

@@ -16,6 +16,7 @@ use axum::{
 };
 use http::{HeaderMap, StatusCode, Uri, header};
 use tonic::service::Routes;
+use trireme_proto::release::{KUBERNETES_MINOR, kubernetes_version};
 
 use super::{
     authentication::authenticate,
@@ -35,9 +36,6 @@ pub(crate) type Readiness = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 
 /// Prefix of gRPC's content types.
 const GRPC: &str = "application/grpc";
-
-/// Minor version of the Kubernetes API that is served.
-pub(crate) const KUBERNETES_MINOR: &str = "36";
 
 /// Creates the router of the API port: the given services, reflection, health, probes, `/version`, discovery, OpenAPI
 /// and REST.
@@ -180,7 +178,7 @@ async fn version() -> Response {
     let body = serde_json::json!({
         "major": "1",
         "minor": KUBERNETES_MINOR,
-        "gitVersion": format!("v1.{KUBERNETES_MINOR}.0+trireme-{VERSION}"),
+        "gitVersion": kubernetes_version(VERSION),
         "gitCommit": "",
         "gitTreeState": "clean",
         "buildDate": "1970-01-01T00:00:00Z",
