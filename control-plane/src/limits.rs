@@ -528,6 +528,9 @@ pub const KEPT_BYTES_A_BLOCK_BYTE: usize = 4;
 /// Largest pool for the connections of strangers and users on one port, in bytes.
 pub const CONNECTION_POOL_BYTES: usize = 12_288 * CONNECTION_BYTES;
 
+/// These connections have at most this fraction (1/n) of the limit of open files. A store that cannot open a file ends the process.
+pub const CONNECTION_POOL_FILES_SHARE: usize = 4;
+
 /// Connections without credentials displace those of users until they have this fraction (1/n) of the pool.
 pub const STRANGERS_POOL_SHARE: usize = 4;
 

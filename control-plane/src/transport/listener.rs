@@ -12,6 +12,7 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
+use rustix::process::{Resource, getrlimit};
 use rustls_pki_types::UnixTime;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -102,9 +103,14 @@ pub(super) struct Bounds {
 
 impl Default for Bounds {
     fn default() -> Self {
+        // The program raises its limit to this maximum when it starts.
+        let files = getrlimit(Resource::Nofile)
+            .maximum
+            .and_then(|files| usize::try_from(files).ok());
+        let pooled = files.unwrap_or(usize::MAX) / limits::CONNECTION_POOL_FILES_SHARE;
         Self {
             connections: limits::CONNECTIONS_MAX,
-            pool_bytes: limits::CONNECTION_POOL_BYTES,
+            pool_bytes: limits::CONNECTION_POOL_BYTES.min(pooled.saturating_mul(limits::CONNECTION_BYTES)),
             handshake: limits::TLS_HANDSHAKE_TIMEOUT,
             headers: limits::HEADER_READ_TIMEOUT,
             first_request: limits::FIRST_REQUEST_TIMEOUT,
