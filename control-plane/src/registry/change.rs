@@ -132,7 +132,7 @@ impl Registry {
         let mut reading = self.read_for_change(ops, key).await?.ok_or_else(missing)?;
         let _room = self.room_for_change(permit, reading.stored.size_bytes())?;
         large_objects::note_changed(reading.stored.size_bytes()).await;
-        let mut was_overtaken = false;
+        let (mut was_overtaken, mut place) = (false, None);
         let mut context = self.claim_context(ops, false).await?;
         let is_converted = ops.info().is_custom() && attempts.is_converted(permit);
         for _ in 0..limits::WRITE_ATTEMPTS_MAX {
@@ -183,13 +183,18 @@ impl Registry {
             match self.write(permit, step, reading.stored, &charges).await? {
                 Written::Done(changed) => return Ok(changed),
                 Written::Overtaken(current) => {
-                    was_overtaken = true;
                     let stored = current.ok_or_else(missing)?;
                     // If the object is the same, another one may have taken a value that this one wants.
                     if stored.revision() == revision {
                         context = self.claim_context(ops, true).await?;
                     }
                     reading = Reading { stored, certain: true };
+                    // A change with a precondition ends at its second attempt. Controllers must not wait for a client's webhooks.
+                    if was_overtaken && place.is_none() && permit.request_info().is_some() {
+                        place = Some(self.retry_queues.enter(object_range(ops.info(), key).start).await);
+                        reading = self.read_for_change(ops, key).await?.ok_or_else(missing)?;
+                    }
+                    was_overtaken = true;
                 }
             }
         }

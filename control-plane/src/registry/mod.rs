@@ -43,6 +43,7 @@ mod policing;
 mod policy;
 mod read;
 mod recent_changes;
+mod retry_queues;
 mod reviewer;
 mod reviewing;
 mod scale;
@@ -132,6 +133,7 @@ pub struct Registry {
     /// Footprint from which on a namespace may not grow, in bytes. `u64::MAX` while memory is not short.
     footprint_max_bytes: AtomicU64,
     reserves: growth::Reserves,
+    retry_queues: retry_queues::RetryQueues,
     _stop_policies: DropGuard,
 }
 
@@ -158,6 +160,7 @@ impl Registry {
             unread_watches: unread_watches::UnreadWatches::default(),
             footprint_max_bytes: AtomicU64::new(u64::MAX),
             reserves: growth::Reserves::default(),
+            retry_queues: retry_queues::RetryQueues::default(),
             _stop_policies: stop.drop_guard(),
         })
     }

@@ -245,7 +245,7 @@ async fn a_patch_warns_of_unknown_fields() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_update_of_many_is_lost() {
-    const WRITERS: usize = 16;
+    const WRITERS: usize = 2 * limits::WRITE_ATTEMPTS_MAX;
     let harness = Harness::new().await;
     mk_settings(&harness).await;
     let other = harness.another_server();
@@ -261,7 +261,8 @@ async fn no_update_of_many_is_lost() {
                 &format!(r#"{{"data":{{"writer-{index}":"was here"}}}}"#),
             );
             let (ops, key) = (ops_of("", "configmaps"), in_default("settings"));
-            let patched = registry.patch(&system(), ops, Subresource::None, &key, &request).await;
+            let permit = admin(Verb::Patch, "configmaps", "default", "settings");
+            let patched = registry.patch(&permit, ops, Subresource::None, &key, &request).await;
             patched.expect("patched");
         })
     });
