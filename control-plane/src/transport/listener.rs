@@ -101,16 +101,19 @@ pub(super) struct Bounds {
     pub(super) port_bytes: usize,
 }
 
+/// Returns the size of the pool of connections for this limit of open files.
+fn pool_bytes_within(files: u64) -> usize {
+    let pooled = usize::try_from(files).unwrap_or(usize::MAX) / limits::CONNECTION_POOL_FILES_SHARE;
+    limits::CONNECTION_POOL_BYTES.min(pooled.saturating_mul(limits::CONNECTION_BYTES))
+}
+
 impl Default for Bounds {
     fn default() -> Self {
         // The program raises its limit to this maximum when it starts.
-        let files = getrlimit(Resource::Nofile)
-            .maximum
-            .and_then(|files| usize::try_from(files).ok());
-        let pooled = files.unwrap_or(usize::MAX) / limits::CONNECTION_POOL_FILES_SHARE;
+        let files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
         Self {
             connections: limits::CONNECTIONS_MAX,
-            pool_bytes: limits::CONNECTION_POOL_BYTES.min(pooled.saturating_mul(limits::CONNECTION_BYTES)),
+            pool_bytes: pool_bytes_within(files),
             handshake: limits::TLS_HANDSHAKE_TIMEOUT,
             headers: limits::HEADER_READ_TIMEOUT,
             first_request: limits::FIRST_REQUEST_TIMEOUT,
@@ -604,6 +607,12 @@ async fn serve_requests(
 mod tests {
     use super::*;
     use crate::pki::Subject;
+
+    #[test]
+    fn the_pool_leaves_files_for_the_store() {
+        assert_eq!(pool_bytes_within(1_024), 256 * limits::CONNECTION_BYTES);
+        assert_eq!(pool_bytes_within(u64::MAX), limits::CONNECTION_POOL_BYTES);
+    }
 
     #[test]
     fn only_administrators_are_no_strangers_on_the_port_of_etcd() {
