@@ -49,6 +49,7 @@ pub fn check_messages(schema: &'static MessageSchema, bytes: &[u8]) -> Result<()
 struct Inspector {
     messages: usize,
     raw_values: usize,
+    raw_objects: usize,
     refusal: Option<InvalidMessage>,
 }
 
@@ -121,6 +122,8 @@ impl Inspector {
                 let raw = RawExtension::decode(bytes).ok()?.raw;
                 self.raw_values += raw.iter().filter(|byte| matches!(**byte, b'{' | b'[' | b',')).count();
                 self.require(self.raw_values <= RAW_JSON_VALUES_MAX, InvalidMessage::TooMuchJson)?;
+                self.raw_objects += raw.windows(2).filter(|pair| pair[0] == b'{' && pair[1] != b'}').count();
+                self.require(self.raw_objects <= MESSAGES_MAX, InvalidMessage::TooManyMessages)?;
                 let parses = || check_depth(&raw).is_ok() && serde_json::from_slice::<serde_json::Value>(&raw).is_ok();
                 raw.is_empty() || is_canonical(&raw) || parses()
             }
@@ -265,6 +268,8 @@ mod tests {
         );
         let zeros = format!("[{}0]", "0,".repeat(RAW_JSON_VALUES_MAX));
         assert_eq!(raw(&zeros), Err(InvalidMessage::TooMuchJson));
+        let objects = format!("[{}0]", r#"{"":0},"#.repeat(MESSAGES_MAX + 1));
+        assert_eq!(raw(&objects), Err(TooManyMessages));
         let many = "{".repeat(RAW_JSON_VALUES_MAX + 1);
         assert_eq!(raw(&many), Err(InvalidMessage::TooMuchJson));
     }

@@ -9,6 +9,13 @@ use serde_json::Value;
 pub use self::duplicates::parse_last_wins;
 use crate::limits;
 
+/// Memory of a parsed object, in bytes. Its first member allocates room for eleven.
+const OBJECT_BYTES: usize = 640;
+/// Memory of a parsed list, in bytes. Its first item allocates room for four.
+const LIST_BYTES: usize = 128;
+/// Memory of a further member or item, in bytes.
+const VALUE_BYTES: usize = 64;
+
 /// Reason why a text was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum ParseError {
@@ -21,6 +28,9 @@ pub enum ParseError {
     /// There are too many values.
     #[error("JSON has more than {} values", limits::JSON_VALUES)]
     TooMany,
+    /// There are too many objects with members.
+    #[error("JSON has more than {} objects", limits::OBJECT_MESSAGES)]
+    TooManyObjects,
 }
 
 /// Upper bounds on the size of a parsed text.
@@ -30,6 +40,8 @@ pub struct Extent {
     pub depth: usize,
     /// Maximum number of scalars, lists and objects.
     pub values: usize,
+    /// Number of objects that are not empty.
+    pub objects: usize,
 }
 
 /// Parses JSON text.
@@ -45,6 +57,8 @@ pub fn check(text: &[u8]) -> Result<(), ParseError> {
         Err(ParseError::TooDeep)
     } else if extent.values > limits::JSON_VALUES {
         Err(ParseError::TooMany)
+    } else if extent.objects > limits::OBJECT_MESSAGES {
+        Err(ParseError::TooManyObjects)
     } else {
         Ok(())
     }
@@ -55,6 +69,7 @@ pub fn extent(text: &[u8]) -> Extent {
     let (mut depth, mut deepest) = (0_usize, 0);
     // A value follows each comma, and each opening bracket unless it closes at once.
     let mut values = 1;
+    let (mut objects, mut awaits_member) = (0, false);
     let (mut in_string, mut escaped) = (false, false);
     for byte in text {
         match byte {
@@ -65,13 +80,22 @@ pub fn extent(text: &[u8]) -> Extent {
                 depth += 1;
                 deepest = deepest.max(depth);
                 values += 1;
+                awaits_member = *byte == b'{';
             }
+            b':' if !in_string => objects += usize::from(std::mem::take(&mut awaits_member)),
             b',' if !in_string => values += 1,
-            b'}' | b']' if !in_string => depth = depth.saturating_sub(1),
+            b'}' | b']' if !in_string => {
+                depth = depth.saturating_sub(1);
+                awaits_member = false;
+            }
             _ => {}
         }
     }
-    Extent { depth: deepest, values }
+    Extent {
+        depth: deepest,
+        values,
+        objects,
+    }
 }
 
 /// Returns the nesting depth of a value; 0 for a scalar. Recursion ends just past the limit.
@@ -104,6 +128,28 @@ pub fn value_size(value: &Value) -> usize {
         Value::String(text) => text.len() + 2,
         Value::Null | Value::Bool(_) => 4,
         Value::Number(_) => 8,
+    }
+}
+
+/// Estimates the memory that the JSON in some bytes takes beside its text when it is parsed. Strings count too, because
+/// some contain JSON that the server parses.
+pub fn overhead_bytes(text: &[u8]) -> usize {
+    let overhead = text.iter().map(|byte| match byte {
+        b'{' => OBJECT_BYTES,
+        b'[' => LIST_BYTES,
+        b',' => VALUE_BYTES,
+        _ => 0,
+    });
+    overhead.sum()
+}
+
+/// Estimates the memory that a value takes beside its text.
+pub(crate) fn value_overhead_bytes(value: &Value) -> usize {
+    let of_part = |part: &Value| VALUE_BYTES + value_overhead_bytes(part);
+    match value {
+        Value::Array(items) => items.iter().map(of_part).sum(),
+        Value::Object(fields) => OBJECT_BYTES + fields.values().map(of_part).sum::<usize>(),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => 0,
     }
 }
 
@@ -142,7 +188,14 @@ mod tests {
 
     #[test]
     fn brackets_in_strings_do_not_nest() {
-        assert_eq!(extent(br#"{"a":"[[\"[,[","b":[1]}"#), Extent { depth: 2, values: 4 });
+        assert_eq!(
+            extent(br#"{"a":"[[\"[,[","b":[1]}"#),
+            Extent {
+                depth: 2,
+                values: 4,
+                objects: 1
+            }
+        );
     }
 
     #[test]
@@ -150,5 +203,13 @@ mod tests {
         let value = json!({"name": "web", "list": [1, 2, 3], "none": null});
         let text = value.to_string().len();
         assert!(value_size(&value) >= text && value_size(&value) < 2 * text);
+    }
+
+    #[test]
+    fn limit_of_objects_is_met_exactly() {
+        let list = |items: usize| format!("[{}]", vec![r#"{"a":{ }}"#; items].join(","));
+        assert!(check(list(limits::OBJECT_MESSAGES).as_bytes()).is_ok());
+        let more = list(limits::OBJECT_MESSAGES + 1);
+        assert!(matches!(check(more.as_bytes()), Err(ParseError::TooManyObjects)));
     }
 }

@@ -15,7 +15,7 @@ pub const FIELD_PATH_BYTES: usize = 1024;
 pub const OBJECT_MESSAGES: usize = trireme_proto::limits::MESSAGES_MAX;
 /// Maximum number of operations of one JSON patch.
 pub const PATCH_OPERATIONS: usize = 10_000;
-/// Maximum total size in bytes that the `copy` operations of one JSON patch may add.
+/// Maximum total memory in bytes that the `copy` operations of one JSON patch may add.
 pub const PATCH_COPIED_BYTES: usize = 3 << 20;
 /// Maximum total number of list items that the insertions and removals of one JSON patch shift.
 pub const PATCH_SHIFTED_ITEMS: usize = 20_000_000;

@@ -17,6 +17,10 @@ use super::{
     field_set::{FieldSet, Node},
     path::{PathElement, Scalar},
 };
+use crate::json;
+
+/// Maximum number of JSON values in the name of a list item.
+const ITEM_VALUES_MAX: usize = 256;
 
 /// Key for the path itself.
 pub(crate) const SELF: &str = ".";
@@ -153,6 +157,8 @@ pub(crate) fn parse_element(key: &str) -> Result<Option<PathElement>, InvalidEle
     let no_item = || InvalidElement::NotAnItem(key.to_owned());
     Ok(Some(match kind {
         b'f' => PathElement::Field(rest.to_owned().into()),
+        // The limits of the surrounding JSON do not see into this string.
+        b'k' | b'v' if json::extent(rest.as_bytes()).values > ITEM_VALUES_MAX => return Err(no_item()),
         b'k' => {
             let Ok(Value::Object(fields)) = serde_json::from_str(rest) else {
                 return Err(no_item());
@@ -305,5 +311,12 @@ mod tests {
         }
         let deep = format!("{}{}", r#"{"f:a":"#.repeat(10_000), "}".repeat(10_000));
         assert!(from_json(deep.as_bytes()).is_err());
+    }
+
+    #[test]
+    fn the_name_of_an_item_has_few_values() {
+        let name = |keys: usize| format!("k:{{{}}}", vec![r#""a":0"#; keys].join(","));
+        assert!(parse_element(&name(ITEM_VALUES_MAX - 1)).is_ok());
+        assert!(parse_element(&name(ITEM_VALUES_MAX)).is_err());
     }
 }

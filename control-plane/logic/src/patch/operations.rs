@@ -188,7 +188,7 @@ fn index_among(step: &str, places: usize) -> Result<usize, PatchError> {
 }
 
 fn count_copy(copied_bytes: &mut usize, value: &Value) -> Result<(), PatchError> {
-    *copied_bytes += json::value_size(value);
+    *copied_bytes += json::value_size(value) + json::value_overhead_bytes(value);
     if *copied_bytes > limits::PATCH_COPIED_BYTES {
         return Err(PatchError::CopiesTooMuch);
     }
@@ -378,5 +378,12 @@ mod tests {
         let insertion = json!({"op": "add", "path": "/a/0", "value": 0});
         let inserted = apply(&current, Value::Array(vec![insertion; 1_000]));
         assert!(matches!(inserted, Err(PatchError::Malformed(_))));
+    }
+
+    #[test]
+    fn copies_count_with_their_memory() {
+        let double = json!({"op": "copy", "from": "/a", "path": "/a/-"});
+        let outcome = apply(&json!({"a": [{"": 0}]}), Value::Array(vec![double; 14]));
+        assert!(matches!(outcome, Err(PatchError::CopiesTooMuch)));
     }
 }
