@@ -106,6 +106,15 @@ pub const OPTIONS_MAX_BYTES: usize = 512 << 10;
 /// Size in bytes from which an object is written or encoded outside the runtime's worker threads.
 pub const LARGE_OBJECT_BYTES: usize = 64 << 10;
 
+/// Estimated memory of a decoded object below which a request does not wait for its turn, in bytes.
+pub const WORKING_UNCOUNTED_BYTES: usize = 128 << 10;
+
+/// Longest wait for such a turn.
+pub const WORKING_WAIT: Duration = Duration::from_secs(15);
+
+/// Estimated memory for each byte of YAML during its conversion, in bytes.
+pub const YAML_BYTES_A_BYTE: usize = 128;
+
 /// Bytes that are kept of the message of an error or of one cause. The middle of a longer one is left out.
 pub const ERROR_MESSAGE_MAX_BYTES: usize = 64 << 10;
 

@@ -20,6 +20,7 @@ use crate::{
     registry::{
         self, Changed, DeleteOptions, Deleted, Eviction, ReadFrom, Registry, Stored,
         large_objects::{self, Effort},
+        working_memory::{self, Stage},
     },
     status::ApiError,
     trace::record,
@@ -147,14 +148,16 @@ fn require_stored(info: &RequestInfo) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Runs a write when it has its seats.
+/// Runs a write when it has memory for its decoded body, and its seats.
 async fn run_write<T>(
     registry: &Registry,
     permit: &RequestPermit,
     body_bytes: usize,
+    decoded_bytes: usize,
     write: Pin<&mut impl Future<Output = Result<T, ApiError>>>,
 ) -> Result<T, ApiError> {
     require_stored(permit.request())?;
+    let _turn = working_memory::turn(Stage::Body, permit.identity(), decoded_bytes).await?;
     let _seat = registry.acquire_seat(permit, body_bytes).await?;
     large_objects::run(body_bytes, write).await
 }
@@ -206,6 +209,7 @@ pub(crate) async fn create(
 ) -> Result<Written, ApiError> {
     let info = permit.request();
     let body_bytes = sent.body.len();
+    let decoded_bytes = working_memory::object_bytes(info.ops(), &sent.body, sent.encoding);
     let write = async move {
         if info.subresource() == Subresource::Eviction {
             let eviction = Eviction::decode(&sent.body, sent.encoding)?;
@@ -246,7 +250,7 @@ pub(crate) async fn create(
         };
         Written::with_warnings(registry, permit, changed, warnings).await
     };
-    run_write(registry, permit, body_bytes, pin!(write)).await
+    run_write(registry, permit, body_bytes, decoded_bytes, pin!(write)).await
 }
 
 /// Replaces an object or a subresource. Returns true if that created the object.
@@ -258,6 +262,7 @@ pub(crate) async fn update(
 ) -> Result<(Written, bool), ApiError> {
     let info = permit.request();
     let body_bytes = sent.body.len();
+    let decoded_bytes = working_memory::object_bytes(info.ops(), &sent.body, sent.encoding);
     let write = async move {
         let (ops, key) = (info.ops(), info.key());
         if info.subresource() == Subresource::Scale {
@@ -274,7 +279,7 @@ pub(crate) async fn update(
         let written = Written::with_warnings(registry, permit, changed, warnings).await?;
         Ok((written, created))
     };
-    run_write(registry, permit, body_bytes, pin!(write)).await
+    run_write(registry, permit, body_bytes, decoded_bytes, pin!(write)).await
 }
 
 /// Patches an object or a subresource.
@@ -287,6 +292,7 @@ pub(crate) async fn patch(
 ) -> Result<Written, ApiError> {
     let info = permit.request();
     let body_bytes = patch.len();
+    let decoded_bytes = working_memory::patch_bytes(patch_type, &patch);
     let write = async move {
         let (ops, key, part) = (info.ops(), info.key(), info.subresource());
         let WriteOptions { dry_run, validation } = options;
@@ -306,7 +312,7 @@ pub(crate) async fn patch(
         let (changed, warnings) = registry.patch(permit, ops, part, key, &wanted).await?;
         Written::with_warnings(registry, permit, changed, warnings).await
     };
-    run_write(registry, permit, body_bytes, pin!(write)).await
+    run_write(registry, permit, body_bytes, decoded_bytes, pin!(write)).await
 }
 
 /// Applies a configuration with server-side apply. Returns true if this created the object.
@@ -319,6 +325,7 @@ pub(crate) async fn apply(
 ) -> Result<(Written, bool), ApiError> {
     let info = permit.request();
     let body_bytes = config.len();
+    let decoded_bytes = working_memory::json_bytes(&config);
     let write = async move {
         let (ops, key, part) = (info.ops(), info.key(), info.subresource());
         let WriteOptions { dry_run, validation } = options;
@@ -336,7 +343,7 @@ pub(crate) async fn apply(
         let written = Written::with_warnings(registry, permit, applied.changed, applied.warnings).await?;
         Ok((written, applied.created))
     };
-    run_write(registry, permit, body_bytes, pin!(write)).await
+    run_write(registry, permit, body_bytes, decoded_bytes, pin!(write)).await
 }
 
 /// Deletes an object, or marks it for deletion.
@@ -347,7 +354,7 @@ pub(crate) async fn delete(
 ) -> Result<Deleted, ApiError> {
     let info = permit.request();
     let write = registry.delete(permit, info.ops(), info.key(), options);
-    run_write(registry, permit, 0, pin!(write)).await
+    run_write(registry, permit, 0, 0, pin!(write)).await
 }
 
 /// Returns an object's metadata as an object of its own.

@@ -17,6 +17,9 @@ pub(crate) const NODE_MEMORY_MIB: u64 = 4;
 /// Number of nodes that can register on a server with up to [`AMPLE_MEMORY_MIB`].
 const NODES: Scaled = Scaled::linear((AMPLE_MEMORY_MIB / NODE_MEMORY_MIB) as usize);
 
+/// Estimated memory of the objects that requests have decoded in one stage, in bytes. A write makes several copies of each.
+pub(crate) const WORKING_BYTES: Scaled = Scaled::new(256 << 20, 16 << 20);
+
 /// Unfinished messages of users, in bytes.
 pub(crate) const USERS_UNFINISHED_BYTES: Shares =
     Shares::new(PORT_UNFINISHED_BYTES / UNFINISHED_SHARES, 6 << 20, 18 << 20).reserving(128 << 10, 256);

@@ -12,6 +12,7 @@ use trireme_logic::{
     network::claims,
     object::{KindOps, Object, ObjectKey},
 };
+use trireme_proto::v1::Encoding;
 use trireme_store::kv::{Consistency, KeyRange, KeyValue, Op, OpResponse, RangeRequest, Revision, Txn};
 
 use super::{
@@ -20,6 +21,7 @@ use super::{
     claims::{ClaimContext, add_claims},
     large_objects, object_range, put,
     stored::{encode, encode_deleted},
+    working_memory::{self, Stage},
 };
 use crate::{
     admission::{
@@ -132,6 +134,11 @@ impl Registry {
         let mut reading = self.read_for_change(ops, key).await?.ok_or_else(missing)?;
         let _room = self.room_for_change(permit, reading.stored.size_bytes())?;
         large_objects::note_changed(reading.stored.size_bytes()).await;
+        // The leader's loops and the reports of nodes have limits of their own.
+        let decoded_bytes = permit.request_info().map_or(0, |_| {
+            working_memory::object_bytes(ops, reading.stored.value(), Encoding::Protobuf)
+        });
+        let _turn = working_memory::turn(Stage::Stored, permit.identity(), decoded_bytes).await?;
         let (mut was_overtaken, mut place) = (false, None);
         let mut context = self.claim_context(ops, false).await?;
         let is_converted = ops.info().is_custom() && attempts.is_converted(permit);

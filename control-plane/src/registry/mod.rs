@@ -55,6 +55,7 @@ mod unread_watches;
 mod update;
 mod watch;
 mod watch_object;
+pub(crate) mod working_memory;
 pub(crate) mod world_cache;
 
 #[cfg(test)]

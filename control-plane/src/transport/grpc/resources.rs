@@ -41,7 +41,10 @@ use crate::{
     },
     limits,
     nodes::{NodeAccess, ResourceMetrics},
-    registry::{self, DeleteOptions, Propagation, ReadFrom, Registry, Selection, large_objects},
+    registry::{
+        self, DeleteOptions, Propagation, ReadFrom, Registry, Selection, large_objects,
+        working_memory::{self, Stage},
+    },
     status::ApiError,
 };
 
@@ -136,6 +139,8 @@ impl ResourcesService {
         let validation = validation(request.field_validation)?;
         let (body, encoding) = (request.object, answer.encoding());
         let (effort, body_bytes) = (large_objects::Effort::of_caller(identity), body.len());
+        let decoded_bytes = working_memory::object_bytes(ops, &body, encoding);
+        let _turn = working_memory::turn(Stage::Body, identity, decoded_bytes).await?;
         let decode = move || Decoded::decode_review(ops, body, encoding, validation);
         let mut review = large_objects::encode(effort, body_bytes, decode).await?;
         let warnings = review.take_warnings();
@@ -265,6 +270,8 @@ impl ResourcesService {
         );
         if permit.request().subresource() == Subresource::Token {
             let (effort, body_bytes) = (large_objects::Effort::of(permit), sent.body.len());
+            let decoded_bytes = working_memory::object_bytes(permit.request().ops(), &sent.body, sent.encoding);
+            let _turn = working_memory::turn(Stage::Body, permit.identity(), decoded_bytes).await?;
             let decode = move || handlers::decode_token_request(sent, options.validation);
             let (request, warnings) = large_objects::encode(effort, body_bytes, decode).await?;
             let request = handlers::review_token_request(&self.registry, permit, request).await?;

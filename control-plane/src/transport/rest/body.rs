@@ -16,6 +16,7 @@ use crate::{
     registry::{
         Registry,
         large_objects::{self, Effort},
+        working_memory::{self, Stage},
     },
     status::ApiError,
 };
@@ -160,6 +161,7 @@ pub(super) async fn document_of_caller(
         ..Effort::of_caller(identity)
     };
     let sent_bytes = body.len();
+    let _turn = working_memory::turn(Stage::Yaml, identity, yaml::working_bytes(&body)).await?;
     // Only the envelope of protobuf is compared with the expected kind.
     let convert = move || document(Format::Yaml, body, ("", ""), validation);
     let mut converted = large_objects::encode(effort, sent_bytes, convert).await?;

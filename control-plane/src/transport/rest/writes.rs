@@ -37,6 +37,7 @@ use crate::{
     registry::{
         DeleteOptions, Deleted, Propagation, Registry,
         large_objects::{self, Effort},
+        working_memory::{self, Stage},
     },
     status::{ApiError, Reason},
     transport::headers::text,
@@ -147,6 +148,8 @@ impl RestService {
         .await?;
         let (Sent { body, encoding }, validation) = (document.sent, options.validation);
         let body_bytes = body.len();
+        let decoded_bytes = working_memory::object_bytes(ops, &body, encoding);
+        let _turn = working_memory::turn(Stage::Body, identity, decoded_bytes).await?;
         let decode = move || Decoded::decode_review(ops, body, encoding, validation);
         let mut review = large_objects::encode(Effort::of_caller(identity), body_bytes, decode).await?;
         let warnings = [document.warnings, review.take_warnings()].concat();
@@ -171,6 +174,8 @@ impl RestService {
         let document = self.document(asked, body, &options).await?;
         let (sent, validation) = (document.sent, options.validation);
         let body_bytes = sent.body.len();
+        let decoded_bytes = working_memory::object_bytes(asked.permit.request().ops(), &sent.body, sent.encoding);
+        let _turn = working_memory::turn(Stage::Body, asked.permit.identity(), decoded_bytes).await?;
         let decode = move || decode_token_request(sent, validation);
         let (request, warnings) = large_objects::encode(Effort::of(&asked.permit), body_bytes, decode).await?;
         let request = review_token_request(&self.registry, &asked.permit, request).await?;

@@ -25,7 +25,20 @@ pub(super) struct Read {
 
 /// Returns true if the conversion of a body can take long. With aliases, that of a small one can.
 pub(super) fn is_slow(body: &[u8]) -> bool {
-    body.len() > limits::YAML_QUICK_BYTES || (body.contains(&b'&') && body.contains(&b'*'))
+    body.len() > limits::YAML_QUICK_BYTES || may_have_aliases(body)
+}
+
+/// Estimates the memory that the conversion of a body can take.
+pub(super) fn working_bytes(body: &[u8]) -> usize {
+    if may_have_aliases(body) {
+        usize::MAX
+    } else {
+        body.len() * limits::YAML_BYTES_A_BYTE
+    }
+}
+
+fn may_have_aliases(body: &[u8]) -> bool {
+    body.contains(&b'&') && body.contains(&b'*')
 }
 
 /// Converts the only document of a body.

@@ -1,0 +1,136 @@
+//! Limits the memory of the decoded objects that requests work on.
+//!
+//! A decoded object can take hundreds of times the size of its encoding, and a write keeps it while it waits for webhooks and the
+//! store. So a request estimates that memory before it decodes, and waits for its turn. No estimate is too large for a turn.
+
+use std::sync::LazyLock;
+
+use memchr::memmem;
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    sync::{Semaphore, SemaphorePermit},
+};
+use trireme_logic::{json, limits::PATCH_COPIED_BYTES, object::KindOps, patch::PatchType};
+use trireme_proto::v1::Encoding;
+use trireme_store::flow_control::Flow;
+
+use super::footprint::footprint;
+use crate::{
+    auth::Identity,
+    limits::{self, scaled::WORKING_BYTES},
+    status::ApiError,
+};
+
+/// Number of equal parts of a pool. Their size follows the server's memory limit.
+const PARTS: u32 = 4_096;
+/// Parts that the requests of one tenant share.
+const TENANT_PARTS: u32 = PARTS / 4;
+
+static POOLS: LazyLock<[Pool; 3]> = LazyLock::new(|| [Pool::new(), Pool::new(), Pool::new()]);
+
+/// What a request decodes. Each stage has its own pool, and a request passes them in this order, so no two wait for each other.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Stage {
+    /// A body in YAML, during its conversion.
+    Yaml,
+    /// The sent object or patch.
+    Body,
+    /// The stored object that the request changes.
+    Stored,
+}
+
+/// Memory of a request, until it is dropped.
+pub(crate) type Turn<'a> = [SemaphorePermit<'a>; 2];
+
+struct Pool {
+    all: Semaphore,
+    tenants: Vec<Semaphore>,
+}
+
+impl Pool {
+    fn new() -> Self {
+        Self {
+            all: Semaphore::new(PARTS as usize),
+            tenants: (0..limits::CALLER_COUNTERS)
+                .map(|_| Semaphore::new(TENANT_PARTS as usize))
+                .collect(),
+        }
+    }
+
+    /// Waits for the tenant's share first, so that one tenant cannot fill the common queue. The largest request leaves one share.
+    async fn acquire(&self, flow: Flow, parts: u32) -> Option<Turn<'_>> {
+        let tenant = &self.tenants[flow.0 as usize % self.tenants.len()];
+        let own = tenant.acquire_many(parts.min(TENANT_PARTS)).await.ok()?;
+        let common = self.all.acquire_many(parts.min(PARTS - TENANT_PARTS)).await.ok()?;
+        Some([common, own])
+    }
+}
+
+/// Waits until a caller may decode something that takes so many bytes. Small things need no turn.
+///
+/// # Errors
+/// Status 429 if the wait is too long.
+pub(crate) async fn turn(stage: Stage, caller: &Identity, bytes: usize) -> Result<Option<Turn<'static>>, ApiError> {
+    // The simulations of one process must not share a pool.
+    if bytes < limits::WORKING_UNCOUNTED_BYTES || Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
+        return Ok(None);
+    }
+    let parts = u32::try_from(bytes.div_ceil(WORKING_BYTES.now() / PARTS as usize)).unwrap_or(PARTS);
+    let acquired = POOLS[stage as usize].acquire(caller.tenant_flow(), parts);
+    // The box keeps the futures of all requests small.
+    Box::pin(tokio::time::timeout(limits::WORKING_WAIT, acquired))
+        .await
+        .map_err(|_| {
+            let message = "the server works on too many large objects; send fewer at a time";
+            ApiError::too_many_requests(message, limits::BODY_RETRY)
+        })
+}
+
+/// Estimates the memory of a decoded object.
+pub(crate) fn object_bytes(ops: &'static dyn KindOps, encoded: &[u8], encoding: Encoding) -> usize {
+    match encoding {
+        Encoding::Json => json_bytes(encoded),
+        Encoding::Protobuf => footprint(ops, encoded) + json::overhead_bytes(encoded),
+    }
+}
+
+/// Estimates the memory of parsed JSON.
+pub(crate) fn json_bytes(text: &[u8]) -> usize {
+    text.len() + json::overhead_bytes(text)
+}
+
+/// Estimates the memory of a patch and of what it adds.
+pub(crate) fn patch_bytes(patch_type: PatchType, patch: &[u8]) -> usize {
+    let has = |text: &str| memmem::find(patch, text.as_bytes()).is_some();
+    // The letters of an operation's name can be escaped.
+    let may_copy = patch_type == PatchType::Json && (has("\"copy\"") || has("\\u006") || has("\\u007"));
+    json_bytes(patch) + if may_copy { PATCH_COPIED_BYTES } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn the_largest_requests_take_turns_and_leave_room_for_other_tenants() {
+        let pool = Pool::new();
+        let take = |flow: u64, parts: u32| pool.acquire(Flow(flow), parts).now_or_never().flatten();
+        let largest = take(1, u32::MAX).expect("the pool is empty");
+        assert!(take(1, 1).is_none());
+        assert!(take(2, u32::MAX).is_none());
+        assert!(take(2, TENANT_PARTS).is_some());
+        drop(largest);
+        assert!(take(2, u32::MAX).is_some());
+    }
+
+    #[test]
+    fn small_texts_that_grow_need_a_turn() {
+        let needs_turn = |text: &str| patch_bytes(PatchType::Json, text.as_bytes()) >= limits::WORKING_UNCOUNTED_BYTES;
+        assert!(!needs_turn(r#"[{"op":"add"}]"#));
+        assert!(needs_turn(r#"[{"op":"copy"}]"#));
+        assert!(needs_turn(r#"[{"op":"c\u006Fpy"}]"#));
+        assert!(needs_turn(&"{},".repeat(1_000)));
+    }
+}
