@@ -238,9 +238,6 @@ pub const SHARED_EVENTS_BYTES: usize = 32 << 20;
 /// Overhead of one event in this cache, in bytes.
 pub const SHARED_EVENT_OVERHEAD_BYTES: usize = 1 << 10;
 
-/// Estimated memory of a decoded object for each byte of its stored form.
-pub const DECODED_BYTES_A_BYTE: usize = 3;
-
 /// Shortest time between two bookmarks of one watch.
 pub const BOOKMARK_PERIOD: Duration = Duration::from_secs(2);
 

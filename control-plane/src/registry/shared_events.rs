@@ -13,7 +13,7 @@ use tokio::sync::OnceCell;
 use trireme_logic::{kinds, object::KindOps};
 use trireme_store::kv::{Event, EventKind, KeyValue, Revision};
 
-use super::{Registry, Stored, watch_object::WatchObject};
+use super::{Registry, Stored, footprint::footprint, watch_object::WatchObject};
 use crate::{limits, status::ApiError};
 
 /// Cache of the newest events.
@@ -107,7 +107,9 @@ impl SharedEvents {
         }
         let made = Arc::new(self.make(ops, event, &key)?);
         let stored_bytes = bytes_of(&event.kv) + event.prev_kv.as_ref().map_or(0, bytes_of);
-        let bytes = limits::SHARED_EVENT_OVERHEAD_BYTES + stored_bytes * (1 + limits::DECODED_BYTES_A_BYTE);
+        let states = std::iter::once(&event.kv).chain(&event.prev_kv);
+        let decoded_bytes: usize = states.map(|kv| footprint(ops, &kv.value)).sum();
+        let bytes = limits::SHARED_EVENT_OVERHEAD_BYTES + stored_bytes + decoded_bytes;
         let mut held = self.held();
         match held.events.entry(key) {
             // Another watch added it meanwhile. Use that one, so that its encodings are shared.
@@ -357,5 +359,19 @@ mod tests {
         assert_eq!(bytes.expect("made").len(), limit_bytes);
         let held = events.held();
         assert_eq!((held.events.len(), held.bytes), (0, 0));
+    }
+
+    #[test]
+    fn an_event_counts_with_its_decoded_size() {
+        let mut pod = mk_pod("shop", "web");
+        pod.spec
+            .get_or_insert_default()
+            .tolerations
+            .resize_with(5_000, Default::default);
+        let mut event = change(7, 0);
+        event.kv.value = encode(&mut pod).expect("encoded");
+        let events = Arc::new(SharedEvents::within(200_000));
+        share(&events, &event);
+        assert!(!is_held(&events, 7));
     }
 }

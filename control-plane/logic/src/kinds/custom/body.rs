@@ -1,6 +1,6 @@
 //! The fields of a custom object beside its metadata, as JSON.
 
-use std::sync::OnceLock;
+use std::{borrow::Cow, sync::OnceLock};
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -38,10 +38,19 @@ impl Body {
 
     /// Returns the fields. Text that is no object, which only a broken store can contain, has none.
     pub(super) fn fields(&self) -> &Map<String, Value> {
-        self.fields.get_or_init(|| {
-            let text = self.text.get().map_or(&[][..], |text| text);
-            serde_json::from_slice(text).unwrap_or_default()
-        })
+        self.fields.get_or_init(|| self.parse())
+    }
+
+    /// Returns the fields without keeping them. Lists and watches hold many objects, and count only the size of their text.
+    pub(super) fn peek(&self) -> Cow<'_, Map<String, Value>> {
+        self.fields
+            .get()
+            .map_or_else(|| Cow::Owned(self.parse()), Cow::Borrowed)
+    }
+
+    fn parse(&self) -> Map<String, Value> {
+        let text = self.text.get().map_or(&[][..], |text| text);
+        serde_json::from_slice(text).unwrap_or_default()
     }
 
     /// Returns the fields for changes.

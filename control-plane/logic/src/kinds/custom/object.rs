@@ -75,6 +75,7 @@ impl CustomObject {
         // A bookmark has no body.
         if reader.is_some() && stored.schema != kind.schema_id && !body.text().is_empty() {
             normalize(kind, body.fields_mut());
+            body = Body::of_text(body.text().clone());
         }
         Ok(Box::new(Self {
             kind,
@@ -156,7 +157,7 @@ impl CustomObject {
                 "the object is stored in version {version}, which the definition of {plural}.{group} does not have any more"
             )));
         }
-        let mut whole = self.body.fields().clone();
+        let mut whole = self.body.peek().into_owned();
         whole.insert("apiVersion".to_owned(), api_version(&self.kind.info).into());
         whole.insert("kind".to_owned(), self.kind.info.kind.into());
         whole.insert("metadata".to_owned(), encode_value(&self.metadata)?);
@@ -281,7 +282,7 @@ impl Object for CustomObject {
     }
 
     fn selectable_field(&self, path: &str) -> Option<String> {
-        let value = self.kind.compiled().selectable_fields.value(path, self.body.fields())?;
+        let value = self.kind.compiled().selectable_fields.value(path, &self.body.peek())?;
         Some(match path {
             _ if self.lost_version.is_some() => String::new(),
             "apiVersion" => api_version(&self.kind.info),
