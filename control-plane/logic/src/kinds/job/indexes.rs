@@ -27,11 +27,8 @@ pub(super) fn count(ranges: &Ranges) -> i32 {
 /// Returns the first index in both lists.
 pub(super) fn shared(one: &Ranges, other: &Ranges) -> Option<i32> {
     let overlaps = |(low, high): &(i32, i32)| {
-        other
-            .iter()
-            .map(|(other_low, other_high)| ((*low).max(*other_low), (*high).min(*other_high)))
-            .find(|(first, last)| first <= last)
-            .map(|(first, _)| first)
+        let (other_low, _) = other.get(other.partition_point(|(_, other_high)| other_high < low))?;
+        (other_low <= high).then_some(*low.max(other_low))
     };
     one.iter().find_map(overlaps)
 }
