@@ -36,8 +36,6 @@ impl SelectableFields {
     }
 
     /// Returns the value of a selectable field, or `None` for another name. A missing value is empty.
-    ///
-    /// It visits only the path, because each watch calls it for each change.
     pub fn value(&self, name: &str, object: &Map<String, Value>) -> Option<String> {
         self.names().find(|known| *known == name)?;
         let mut steps = name.split('.');

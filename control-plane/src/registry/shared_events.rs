@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use tokio::sync::OnceCell;
 use trireme_logic::{kinds, object::KindOps};
 use trireme_store::kv::{Event, EventKind, KeyValue, Revision};
 
-use super::{Registry, Stored, footprint::footprint, watch_object::WatchObject};
+use super::{Registry, Selection, Stored, footprint::footprint, watch_object::WatchObject};
 use crate::{limits, status::ApiError};
 
 /// Cache of the newest events.
@@ -42,11 +42,34 @@ pub(super) struct SharedEvent {
     pub(super) before: Option<Arc<WatchObject>>,
     /// The new state; `None` if the object was deleted.
     pub(super) after: Option<Arc<WatchObject>>,
+    /// Copies of both states that selectors decode. An event that waits for its client thus keeps no decoded object.
+    for_selectors: OnceLock<[Option<Stored>; 2]>,
     /// Set when a webhook has converted both states.
     converted: OnceCell<()>,
 }
 
 impl SharedEvent {
+    /// Returns the states before and after the event, each only if it is selected. Call it after a conversion.
+    pub(super) fn selected(&self, selection: &Selection) -> Result<[Option<Arc<WatchObject>>; 2], ApiError> {
+        let mut states = [self.before.clone(), self.after.clone()];
+        if selection.is_everything() {
+            return Ok(states);
+        }
+        let copies = self.for_selectors.get_or_init(|| {
+            states
+                .each_ref()
+                .map(|state| state.as_deref().map(|told| Stored::clone(told)))
+        });
+        for (state, copy) in states.iter_mut().zip(copies) {
+            if let Some(copy) = copy
+                && !selection.matches(copy)?
+            {
+                *state = None;
+            }
+        }
+        Ok(states)
+    }
+
     /// Lets a webhook bring both states into the version of `ops`. One watch asks it, and the others wait.
     ///
     /// # Errors
@@ -143,6 +166,7 @@ impl SharedEvents {
         Some(SharedEvent {
             before: event.prev_kv.as_ref().map(told),
             after: (event.kind == EventKind::Put).then(|| told(&event.kv)),
+            for_selectors: OnceLock::new(),
             converted: OnceCell::new(),
         })
     }

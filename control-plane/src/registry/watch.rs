@@ -322,11 +322,8 @@ impl ObjectWatch {
 /// Converts an event for a client that sees only selected objects: an object that starts to match is added, one that
 /// stops to match is deleted.
 fn change_of(event: &SharedEvent, selection: &Selection) -> Result<Option<WatchChange>, ApiError> {
-    let selected = |state: &Option<Arc<WatchObject>>| match state {
-        Some(told) if selection.matches(told)? => Ok(Some(Arc::clone(told))),
-        _ => Ok::<_, ApiError>(None),
-    };
-    Ok(match (selected(&event.before)?, selected(&event.after)?) {
+    let [before, after] = event.selected(selection)?;
+    Ok(match (before, after) {
         (None, Some(after)) => Some(WatchChange::Added(after)),
         (Some(_), Some(after)) => Some(WatchChange::Modified(after)),
         (Some(before), None) => Some(WatchChange::Deleted(before)),

@@ -1,9 +1,10 @@
 //! The fields of a custom object beside its metadata, as JSON.
 
-use std::{borrow::Cow, sync::OnceLock};
+use std::{borrow::Cow, collections::BTreeMap, sync::OnceLock};
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
+use trireme_schema::SelectableFields;
 
 /// An object's fields without `apiVersion`, `kind` and `metadata`. The text and the fields are made from each other when
 /// they are needed.
@@ -11,6 +12,8 @@ use serde_json::{Map, Value};
 pub(super) struct Body {
     text: OnceLock<Bytes>,
     fields: OnceLock<Map<String, Value>>,
+    /// Values of the selectable fields. Each watch asks for them.
+    selectable: OnceLock<BTreeMap<String, String>>,
 }
 
 impl Body {
@@ -18,6 +21,7 @@ impl Body {
         Self {
             text: OnceLock::from(text),
             fields: OnceLock::new(),
+            selectable: OnceLock::new(),
         }
     }
 
@@ -25,6 +29,7 @@ impl Body {
         Self {
             text: OnceLock::new(),
             fields: OnceLock::from(fields),
+            selectable: OnceLock::new(),
         }
     }
 
@@ -48,6 +53,16 @@ impl Body {
             .map_or_else(|| Cow::Owned(self.parse()), Cow::Borrowed)
     }
 
+    /// Returns the value of a selectable field of the object's kind, or `None` for another name.
+    pub(super) fn selectable(&self, of_kind: &SelectableFields, name: &str) -> Option<String> {
+        let values = self.selectable.get_or_init(|| {
+            let fields = self.peek();
+            let named = |known: &str| Some((known.to_owned(), of_kind.value(known, &fields)?));
+            of_kind.names().filter_map(named).collect()
+        });
+        values.get(name).cloned()
+    }
+
     fn parse(&self) -> Map<String, Value> {
         let text = self.text.get().map_or(&[][..], |text| text);
         serde_json::from_slice(text).unwrap_or_default()
@@ -57,6 +72,7 @@ impl Body {
     pub(super) fn fields_mut(&mut self) -> &mut Map<String, Value> {
         self.fields();
         self.text = OnceLock::new();
+        self.selectable = OnceLock::new();
         self.fields.get_mut().expect("they were read just now")
     }
 }

@@ -282,7 +282,7 @@ impl Object for CustomObject {
     }
 
     fn selectable_field(&self, path: &str) -> Option<String> {
-        let value = self.kind.compiled().selectable_fields.value(path, &self.body.peek())?;
+        let value = self.body.selectable(&self.kind.compiled().selectable_fields, path)?;
         Some(match path {
             _ if self.lost_version.is_some() => String::new(),
             "apiVersion" => api_version(&self.kind.info),
