@@ -187,6 +187,8 @@ pub const POD_MOUNTS: usize = 800;
 pub const POD_CONTAINERS: usize = 256;
 /// Maximum number of different ConfigMaps and Secrets that a pod names. Servers look them up at each change on its node.
 pub const POD_CONFIGURATIONS: usize = 1_000;
+/// Maximum number of pull secrets of a ServiceAccount. Each of its pods gets a copy of their names.
+pub const ACCOUNT_PULL_SECRETS: usize = 256;
 /// Maximum number of bounds and defaults in the LimitRanges of a namespace, times the containers of a pod.
 pub const LIMIT_RANGE_CHECKS: usize = 50_000;
 /// Maximum number of a quota's scopes, scope expressions and their values together. Each object is compared with all.
