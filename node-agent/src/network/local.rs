@@ -25,6 +25,20 @@ pub struct LocalPod {
     pub addresses: Vec<IpAddr>,
     /// Ports of its containers.
     pub ports: Vec<LocalPort>,
+    /// State of the pod's object.
+    pub object: ObjectState,
+}
+
+/// State of the object of a pod that runs. After a forced deletion, a pod outlives its object.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ObjectState {
+    /// The object exists.
+    #[default]
+    Present,
+    /// The object is gone. The deletion of its namespace no longer waits for the pod.
+    Removed,
+    /// The agent has not seen the object since its start, so the pod's labels and ports are missing.
+    Unknown,
 }
 
 /// One port of a container.
@@ -65,6 +79,7 @@ impl LocalPod {
                 .flat_map(|container| &container.ports)
                 .filter_map(port)
                 .collect(),
+            object: ObjectState::Present,
         }
     }
 }

@@ -58,18 +58,19 @@ pub(crate) enum PolicyError {
 }
 
 impl PolicyBarrier {
-    /// Waits until the kernel enforces every policy for the pod that existed at `revision`.
+    /// Waits until the kernel enforces every policy for the pod that existed at `revision`. `addresses` are those of its
+    /// present sandbox: the rules for an earlier one do not count.
     ///
     /// # Errors
     /// See [`PolicyError`]. Containers of the pod must not start.
-    pub(crate) async fn wait(&self, uid: &str, revision: i64) -> Result<(), PolicyError> {
+    pub(crate) async fn wait(&self, uid: &str, addresses: &[IpAddr], revision: i64) -> Result<(), PolicyError> {
         let Some(shared) = &self.0 else { return Ok(()) };
         let is_reached = |enforced: &Enforced| match enforced {
             Enforced::Nothing => false,
             Enforced::Policies {
                 revision: reached,
                 pods,
-            } => *reached >= revision && pods.contains_key(uid),
+            } => *reached >= revision && pods.get(uid).is_some_and(|pod| addresses.ends_with(&pod.addresses)),
             Enforced::Unavailable(_) => true,
         };
         let mut enforced = shared.enforced.clone();

@@ -110,7 +110,7 @@ fn a_node_serves_services_and_isolates_pods() {
     state.policies.insert(("default".into(), "deny".into()), deny);
     state.revision = 7;
     pods.mark_complete();
-    let started = runtime.spawn(async move { barrier.wait("b", 7).await });
+    let started = runtime.spawn(async move { barrier.wait("b", &[address(B)], 7).await });
     pods.replace([("b".to_owned(), local_pod(B))].into());
     network.receive(message(state));
     runtime.block_on(started).unwrap().unwrap();
@@ -246,7 +246,7 @@ fn a_policy_ends_what_it_forbids_and_nothing_else() {
         .map(|policy| ((policy.namespace.clone(), policy.name.clone()), policy))
         .into();
     network.receive(message(narrowed));
-    runtime.block_on(barrier.wait("b", 2)).unwrap();
+    runtime.block_on(barrier.wait("b", &[address(B)], 2)).unwrap();
     for (name, connection) in &mut forbidden {
         assert!(!connection.is_answered(PATIENCE), "{name:?} goes on");
     }

@@ -136,7 +136,10 @@ impl OperationContext {
         // A resource version is the store's revision at which the object changed last.
         let meta = pod.metadata.as_ref();
         let revision = meta.and_then(|meta| meta.resource_version.parse().ok()).unwrap_or(0);
-        let standing = self.policies.wait(&order.identity.uid, revision).await;
+        let standing = self
+            .policies
+            .wait(&order.identity.uid, &order.pod_addresses, revision)
+            .await;
         standing.map_err(|error| failure("NetworkPolicyNotReady", error.to_string()))
     }
 

@@ -294,7 +294,7 @@ pub struct SandboxInfo {
     pub state: SandboxState,
     /// Creation time.
     pub created_at: Moment,
-    /// Addresses. Empty with the host's network.
+    /// Addresses. Empty with the host's network, and when the sandbox and all its containers have ended.
     pub addresses: Vec<IpAddr>,
 }
 

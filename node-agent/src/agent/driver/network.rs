@@ -3,9 +3,8 @@
 use super::Driver;
 use crate::agent::pods::PodState;
 use crate::config::{AgentConfig, RuntimeChoice};
-use crate::network::local::LocalPod;
+use crate::network::local::{LocalPod, ObjectState};
 use crate::pod::spec::spec_of;
-use crate::runtime::SandboxState;
 
 impl Driver {
     /// Tells the cluster from now on at which ports programs of the machine listen. Those of plain processes would be among them.
@@ -36,12 +35,45 @@ impl Driver {
 
 /// The pod as the network needs it; `None` without addresses of its own.
 fn local_pod(state: &PodState) -> Option<LocalPod> {
-    let pod = state.pod.as_ref()?;
-    let spec = spec_of(pod);
     let mut sandboxes = state.observed.sandboxes.iter();
-    let sandbox = sandboxes.rfind(|sandbox| sandbox.state == SandboxState::Ready)?;
-    if spec.host_network || sandbox.addresses.is_empty() {
-        return None;
+    let sandbox = sandboxes.rfind(|sandbox| !sandbox.addresses.is_empty())?;
+    let addresses = sandbox.addresses.clone();
+    match &state.pod {
+        Some(pod) if spec_of(pod).host_network => None,
+        Some(pod) if state.is_assigned => Some(LocalPod::new(pod, addresses)),
+        Some(pod) => Some(LocalPod {
+            object: ObjectState::Removed,
+            ..LocalPod::new(pod, addresses)
+        }),
+        None => Some(LocalPod {
+            namespace: state.identity.namespace.clone(),
+            name: state.identity.name.clone(),
+            addresses,
+            object: ObjectState::Unknown,
+            ..LocalPod::default()
+        }),
     }
-    Some(LocalPod::new(pod, sandbox.addresses.clone()))
+}
+
+#[cfg(test)]
+#[test]
+fn a_pod_counts_for_as_long_as_it_has_an_address() {
+    use crate::runtime::{PodIdentity, SandboxInfo, SandboxState};
+    let object = |state: &PodState| local_pod(state).map(|pod| pod.object);
+    let mut state = PodState::new(PodIdentity::default());
+    state.observed.sandboxes.push(SandboxInfo {
+        id: "1".to_owned(),
+        pod: PodIdentity::default(),
+        attempt: 0,
+        state: SandboxState::NotReady,
+        created_at: crate::time::Moment::default(),
+        addresses: vec!["10.1.2.3".parse().unwrap()],
+    });
+    assert_eq!(object(&state), Some(ObjectState::Unknown));
+    state.take_object(trireme_proto::api::core::v1::Pod::default());
+    assert_eq!(object(&state), Some(ObjectState::Removed));
+    state.is_assigned = true;
+    assert_eq!(object(&state), Some(ObjectState::Present));
+    state.observed.sandboxes[0].addresses.clear();
+    assert_eq!(object(&state), None);
 }

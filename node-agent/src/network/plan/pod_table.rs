@@ -11,7 +11,7 @@ use super::table::{
     Action, Base, BaseKind, Bytes, BytesBuilder, FRONT, Family, Field, Hook, Match, Rule, SetKind, Table,
     endpoint_bytes,
 };
-use crate::network::local::{LocalPod, LocalPods};
+use crate::network::local::{LocalPod, LocalPods, ObjectState};
 use crate::network::range::AddressRange;
 use crate::network::state::{Changes, Key, NetworkState};
 
@@ -74,6 +74,8 @@ struct FamilyPlan {
     sets: BTreeSet<String>,
     /// See [`PolicyChains::incomplete`].
     incomplete: BTreeSet<String>,
+    /// Addresses of the present pods that a policy has isolated at some time.
+    once_isolated: BTreeSet<(IpAddr, Direction)>,
 }
 
 impl PodPlan {
@@ -284,6 +286,7 @@ impl FamilyPlan {
             chains: BTreeSet::new(),
             sets: BTreeSet::new(),
             incomplete: BTreeSet::new(),
+            once_isolated: BTreeSet::new(),
         }
     }
 
@@ -390,13 +393,25 @@ impl FamilyPlan {
         let mut references = References::default();
         let mut usages: BTreeMap<&str, Usage> = BTreeMap::new();
         self.incomplete.clear();
+        let present: BTreeSet<IpAddr> = pods_of(pods, family).map(|(_, address)| address).collect();
+        self.once_isolated.retain(|(address, _)| present.contains(address));
         let mut chains: BTreeMap<String, Vec<Rule>> = BTreeMap::new();
         let mut members: BTreeMap<(Direction, String), BTreeMap<Bytes, Bytes>> = BTreeMap::new();
         for (pod, address) in pods_of(pods, family) {
             for direction in Direction::ALL {
-                let policies = isolating(state, pod, direction);
-                if policies.is_empty() {
+                let mut policies = isolating(state, pod, direction);
+                if !policies.is_empty() {
+                    self.once_isolated.insert((address, direction));
+                }
+                // The policies of a removed pod can go with its namespace (CVE-2024-7598). Nothing is allowed then.
+                let stays_isolated =
+                    pod.object != ObjectState::Present && self.once_isolated.contains(&(address, direction));
+                if policies.is_empty() && !stays_isolated {
                     continue;
+                }
+                if pod.object == ObjectState::Unknown {
+                    // Their rules may be meant for other pods.
+                    policies.clear();
                 }
                 let name = profile_name(pod, direction, &policies);
                 let key = BytesBuilder::default().address(address).build();

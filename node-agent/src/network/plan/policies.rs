@@ -10,7 +10,7 @@ use super::Protocol;
 use super::services::Front;
 use super::table::{Action, Bytes, BytesBuilder, FRONT, Family, Field, Match, Rule};
 use crate::limits;
-use crate::network::local::{LocalPod, LocalPort};
+use crate::network::local::{LocalPod, LocalPort, ObjectState};
 use crate::network::range::AddressRange;
 use crate::network::state::NetworkState;
 
@@ -99,7 +99,7 @@ impl References {
     }
 }
 
-/// The policies that isolate a pod in a direction, by their names.
+/// The policies that isolate a pod in a direction, by their names. For a pod with unknown labels, all that may do so.
 #[must_use]
 pub fn isolating<'a>(state: &'a NetworkState, pod: &LocalPod, direction: Direction) -> Vec<&'a NetworkPolicyRules> {
     let first = (pod.namespace.clone(), String::new());
@@ -114,7 +114,7 @@ pub fn isolating<'a>(state: &'a NetworkState, pod: &LocalPod, direction: Directi
         has_direction
             && match selector {
                 None => true,
-                Some(Ok(selector)) => selector.matches(&pod.labels),
+                Some(Ok(selector)) => pod.object == ObjectState::Unknown || selector.matches(&pod.labels),
                 // Servers validate selectors. One that cannot be read isolates: that harms less than to let all in.
                 Some(Err(_)) => true,
             }

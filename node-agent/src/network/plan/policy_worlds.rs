@@ -13,7 +13,7 @@ use super::Protocol;
 use super::cases::{A, B, C, D, OUTSIDE, POD_PORT, address, state};
 use super::pod_table::PodPlan;
 use super::walk::{Packet, is_forwarded};
-use crate::network::local::{LocalPod, LocalPods, LocalPort};
+use crate::network::local::{LocalPod, LocalPods, LocalPort, ObjectState};
 use crate::network::range::AddressRange;
 use crate::network::state::{Changes, NetworkState};
 
@@ -173,6 +173,7 @@ pub(crate) fn local_pod(pod: &str) -> LocalPod {
         labels: labels(pod),
         addresses: vec![address(pod)],
         ports: ports.into(),
+        object: ObjectState::Present,
     }
 }
 
@@ -524,5 +525,41 @@ fn the_inputs_of_a_plan_yield_the_same_tables_as_the_whole_state() {
         let inputs = part.inputs(&world.state, &all_changes(), &world.pods);
         part.update(&inputs, &all_changes(), &world.pods);
         assert!(whole.tables().eq(part.tables()), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_pod_stays_isolated_without_its_object() {
+    let open = state([]);
+    let mut closed = state([]);
+    let policy = NetworkPolicyRules {
+        namespace: "default".into(),
+        name: "deny".into(),
+        pod_selector: Some(LabelSelector {
+            match_labels: labels(A),
+            ..LabelSelector::default()
+        }),
+        isolates_egress: true,
+        ..NetworkPolicyRules::default()
+    };
+    closed.policies.insert(("default".into(), "deny".into()), policy);
+    let mut plan = PodPlan::new("node");
+    for (name, object, network, expected) in [
+        (A, ObjectState::Present, &closed, false),
+        (A, ObjectState::Present, &open, true),
+        (A, ObjectState::Removed, &open, false),
+        (B, ObjectState::Removed, &closed, true),
+        (B, ObjectState::Unknown, &open, true),
+        (B, ObjectState::Unknown, &closed, false),
+        (A, ObjectState::Removed, &open, true),
+    ] {
+        let pod = LocalPod {
+            object,
+            ..local_pod(name)
+        };
+        let pods = LocalPods::from([(name.to_owned(), Arc::new(pod))]);
+        plan.update(network, &all_changes(), &Arc::new(pods));
+        let is_allowed = plan_allows(&plan, name, C, Protocol::Tcp, POD_PORT);
+        assert_eq!(is_allowed, expected, "{name} {object:?}");
     }
 }

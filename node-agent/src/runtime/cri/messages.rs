@@ -13,6 +13,7 @@ use crate::paths::log_file_name;
 use crate::pod::user_namespace::IDS_PER_POD;
 use crate::time::Moment;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::LazyLock;
 use trireme_proto::cri::v1 as cri;
 
@@ -356,23 +357,22 @@ pub(super) fn sandbox_state(state: i32) -> SandboxState {
     }
 }
 
-pub(super) fn sandbox_info(listed: cri::PodSandbox, status: Option<&cri::PodSandboxStatus>) -> SandboxInfo {
-    let state = sandbox_state(listed.state);
+pub(super) fn sandbox_addresses(status: Option<&cri::PodSandboxStatus>) -> Vec<IpAddr> {
     let network = status.and_then(|status| status.network.as_ref());
     let texts = network.into_iter().flat_map(|network| {
         std::iter::once(&network.ip).chain(network.additional_ips.iter().map(|address| &address.ip))
     });
-    let addresses = texts.filter_map(|text| text.parse().ok()).collect();
+    texts.filter_map(|text| text.parse().ok()).collect()
+}
+
+/// Describes a sandbox without its addresses, which only its status has.
+pub(super) fn sandbox_info(listed: cri::PodSandbox) -> SandboxInfo {
     SandboxInfo {
         pod: identity(&listed.labels),
         attempt: listed.metadata.map_or(0, |metadata| metadata.attempt),
-        state,
+        state: sandbox_state(listed.state),
         created_at: Moment::from_nanos(listed.created_at),
-        addresses: if state == SandboxState::Ready {
-            addresses
-        } else {
-            Vec::new()
-        },
+        addresses: Vec::new(),
         id: listed.id,
     }
 }

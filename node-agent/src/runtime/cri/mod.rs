@@ -24,6 +24,7 @@ use crate::cgroups::GroupDriver;
 use crate::convert::quantity_value;
 use crate::image::RegistryCredentials;
 use crate::limits;
+use crate::pod::containers::may_run;
 use crate::pod::resources::MILLI_PER_UNIT;
 use async_trait::async_trait;
 use commands::Commands;
@@ -33,6 +34,7 @@ use hyper_util::rt::TokioIo;
 use slots::{Slot, Slots};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -91,7 +93,8 @@ struct OwnContainerd {
 #[derive(Default)]
 struct Known {
     containers: BTreeMap<String, (i32, cri::ContainerStatus)>,
-    sandboxes: BTreeMap<String, SandboxInfo>,
+    /// Addresses of sandboxes.
+    sandboxes: BTreeMap<String, Vec<IpAddr>>,
     /// Items whose status the runtime could not provide, with the time of the next attempt.
     unanswered: BTreeMap<String, Instant>,
 }
@@ -242,28 +245,34 @@ impl CriRuntime {
     }
 
     async fn sandbox_info(&self, listed: cri::PodSandbox) -> Result<Option<SandboxInfo>, RuntimeError> {
-        // The status adds only the addresses, and a stopped sandbox has none.
-        if messages::sandbox_state(listed.state) == SandboxState::NotReady {
-            return Ok(Some(messages::sandbox_info(listed, None)));
+        let info = messages::sandbox_info(listed);
+        if info.state == SandboxState::NotReady {
+            return Ok(Some(info));
         }
-        let known = self.known().sandboxes.get(&listed.id).cloned();
+        let addresses = self.sandbox_addresses(&info.id).await?;
+        Ok(addresses.map(|addresses| SandboxInfo { addresses, ..info }))
+    }
+
+    /// Returns `None` if the sandbox is gone.
+    async fn sandbox_addresses(&self, id: &str) -> Result<Option<Vec<IpAddr>>, RuntimeError> {
+        let known = self.known().sandboxes.get(id).cloned();
         if known.is_some() {
             return Ok(known);
         }
         let request = cri::PodSandboxStatusRequest {
-            pod_sandbox_id: listed.id.clone(),
+            pod_sandbox_id: id.to_owned(),
             verbose: false,
         };
         let mut runtime = self.runtime.clone();
         let asked = runtime.pod_sandbox_status(request);
-        match self.details(&listed.id, "reading a sandbox", asked).await? {
+        match self.details(id, "reading a sandbox", asked).await? {
             Details::Found(answer) => {
-                let info = messages::sandbox_info(listed, answer.status.as_ref());
-                self.known().sandboxes.insert(info.id.clone(), info.clone());
-                Ok(Some(info))
+                let addresses = messages::sandbox_addresses(answer.status.as_ref());
+                self.known().sandboxes.insert(id.to_owned(), addresses.clone());
+                Ok(Some(addresses))
             }
             Details::Removed => Ok(None),
-            Details::Unanswered => Ok(Some(messages::sandbox_info(listed, None))),
+            Details::Unanswered => Ok(Some(Vec::new())),
         }
     }
 
@@ -608,10 +617,20 @@ impl Runtime for CriRuntime {
         let listed = self.all_sandboxes().await?;
         // Read details in parallel, so that several failing items cost only one timeout.
         let asked = listed.into_iter().map(|sandbox| self.sandbox_info(sandbox));
-        let sandboxes: Vec<SandboxInfo> = try_join_all(asked).await?.into_iter().flatten().collect();
+        let mut sandboxes: Vec<SandboxInfo> = try_join_all(asked).await?.into_iter().flatten().collect();
         let asked = self.all_containers(&sandboxes).await?.into_iter();
         let asked = asked.map(|container| self.container_info(container, &sandboxes));
         let containers: Vec<ContainerInfo> = try_join_all(asked).await?.into_iter().flatten().collect();
+        // Containers keep their network when the sandbox's own process dies.
+        for sandbox in &mut sandboxes {
+            let is_used = sandbox.state == SandboxState::NotReady
+                && containers
+                    .iter()
+                    .any(|run| may_run(run) && run.sandbox_id == sandbox.id);
+            if is_used {
+                sandbox.addresses = self.sandbox_addresses(&sandbox.id).await?.unwrap_or_default();
+            }
+        }
         self.forget_missing(&sandboxes, &containers);
         Ok(Inventory { sandboxes, containers })
     }
