@@ -444,12 +444,13 @@ fn host_addresses(addresses: &[(u32, IpAddr)], interfaces: &[Interface]) -> BTre
     let is_ours = |interface: &&Interface| {
         is_of_pod(interface) || interface.name == TUNNEL_NAME || interface.name.starts_with(BRIDGE_PREFIX)
     };
-    let ours: BTreeSet<u32> = interfaces
+    // The interface of a new pod can be missing in the list, which was read before the addresses.
+    let others: BTreeSet<u32> = interfaces
         .iter()
-        .filter(is_ours)
+        .filter(|interface| !is_ours(interface))
         .map(|interface| interface.index)
         .collect();
-    let foreign = addresses.iter().filter(|(index, _)| !ours.contains(index));
+    let foreign = addresses.iter().filter(|(index, _)| others.contains(index));
     foreign.map(|(_, address)| *address).collect()
 }
 
@@ -537,6 +538,17 @@ fn pod_mtu(to_peers: Option<u32>, outside: &[Option<Path>]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_gateway_of_a_new_pod_is_no_address_of_the_host() {
+        let (own, gateway) = (IpAddr::from([192, 0, 2, 7]), IpAddr::from([10, 128, 0, 1]));
+        let listed = Interface {
+            index: 2,
+            ..Interface::default()
+        };
+        let found = host_addresses(&[(2, own), (3, gateway)], &[listed]);
+        assert_eq!(found, BTreeSet::from([own]));
+    }
 
     #[test]
     fn pods_do_not_get_the_mtu_of_the_loopback_interface() {
