@@ -317,7 +317,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
         counts,
     };
     let mut driver = driver::Driver::start(cluster, object, context, (known, pressure, end));
-    driver.report_ports(config);
+    driver.report_network(config);
     if let Some(source) = &config.static_pods {
         driver.run_static_pods(source.clone());
     }

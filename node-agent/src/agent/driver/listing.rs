@@ -3,11 +3,13 @@
 use super::{Driver, Event, READINESS_PERIOD};
 use crate::agent::pods::PodState;
 use crate::limits;
+use crate::network::pods::NodeNetwork;
 use crate::pod::spec::annotation_bytes;
 use crate::runtime::{ContainerState, Inventory, PodIdentity, RuntimeError};
 use crate::session::{Health, RunningContainers};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -16,6 +18,8 @@ use tokio::time::Instant;
 pub(super) struct RuntimeReadiness {
     /// Reason for which it cannot start all pods. It may start some: a network plugin can come with a pod in the host's network.
     problem: Option<String>,
+    /// The file for Trireme's network plugin; `None` with another plugin.
+    pub(super) network_file: Option<PathBuf>,
 }
 
 impl RuntimeReadiness {
@@ -145,6 +149,7 @@ impl Driver {
             self.own_events.clone(),
         );
         let counts = self.context.counts.clone();
+        let network_file = self.readiness.network_file.clone();
         self.tasks.spawn(async move {
             let readiness = if asks_readiness {
                 Some(runtime.check_ready().await)
@@ -154,6 +159,10 @@ impl Driver {
             let began = Instant::now();
             let outcome = runtime.inventory().await;
             counts.listed(began, began.elapsed());
+            let readiness = match (readiness, &network_file, &outcome) {
+                (Some(Ok(())), Some(file), Ok(inventory)) => Some(check_network(file, inventory)),
+                (other, ..) => other,
+            };
             let event = Event::Listed {
                 number,
                 readiness,
@@ -161,6 +170,21 @@ impl Driver {
             };
             let _ = events.send(event).await;
         });
+    }
+}
+
+/// Fails if the network plugin refuses all pods. A node whose pods already have addresses stays ready, so that they go on serving.
+fn check_network(file: &Path, inventory: &Inventory) -> Result<(), RuntimeError> {
+    if inventory.sandboxes.iter().any(|sandbox| !sandbox.addresses.is_empty()) {
+        return Ok(());
+    }
+    let network = NodeNetwork::read(file).ok().flatten();
+    match network.and_then(|network| network.problem) {
+        Some(message) => Err(RuntimeError::Failed {
+            operation: "checking the pod network",
+            message,
+        }),
+        None => Ok(()),
     }
 }
 
@@ -204,6 +228,19 @@ mod tests {
             readiness.note(checked);
             assert_eq!(readiness.problem.is_none(), is_ready);
         }
+    }
+
+    #[test]
+    fn a_node_that_can_connect_no_pod_is_not_ready() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("network.json");
+        check_network(&file, &Inventory::default()).unwrap();
+        let network = NodeNetwork {
+            problem: Some("overlap".to_owned()),
+            ..NodeNetwork::default()
+        };
+        network.write(&file).unwrap();
+        check_network(&file, &Inventory::default()).unwrap_err();
     }
 
     #[test]

@@ -7,8 +7,10 @@ use crate::network::local::{LocalPod, ObjectState};
 use crate::pod::spec::spec_of;
 
 impl Driver {
-    /// Tells the cluster from now on at which ports programs of the machine listen. Those of plain processes would be among them.
-    pub(in crate::agent) fn report_ports(&mut self, config: &AgentConfig) {
+    /// Tells the cluster from now on if pods cannot get addresses, and at which ports programs of the machine listen.
+    pub(in crate::agent) fn report_network(&mut self, config: &AgentConfig) {
+        self.readiness.network_file = config.connects_pods().then(|| self.context.layout.pod_network());
+        // The ports of plain processes would count as the machine's.
         if config.runtime != RuntimeChoice::Process {
             let (addresses, node) = (self.context.node.addresses.clone(), self.node.clone());
             self.session
