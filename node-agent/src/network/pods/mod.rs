@@ -140,7 +140,9 @@ impl PodNetwork {
                     is_disturbed = false;
                     // If the runtime does not answer, the driver tells of it.
                     if let Ok(inventory) = self.runtime.inventory().await {
-                        upkeep.check(inventory.sandboxes, self.owns_runtime, Instant::now()).await;
+                        for lost in upkeep.check(inventory.sandboxes, self.owns_runtime, Instant::now()).await {
+                            tokio::spawn(stop_disconnected(Arc::clone(&self.runtime), lost));
+                        }
                     }
                     Changes { all: true, ..Changes::default() }
                 }
@@ -226,6 +228,14 @@ impl PodNetwork {
             tracing::error!(problem, "pods cannot start");
         }
         node.write(&self.file)
+    }
+}
+
+/// Stops a sandbox that has lost its interface. Its pod then gets a new one, as after a reboot.
+async fn stop_disconnected(runtime: Arc<dyn Runtime>, sandbox: String) {
+    tracing::warn!(sandbox, "stopping a sandbox: its network interface is gone");
+    if let Err(error) = runtime.stop_sandbox(&sandbox).await {
+        tracing::warn!(sandbox, %error, "cannot stop the sandbox; the next check tries again");
     }
 }
 

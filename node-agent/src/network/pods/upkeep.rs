@@ -39,22 +39,26 @@ impl Upkeep {
     }
 
     /// Compares the interfaces with the runtime's sandboxes. With `removes`, interfaces that have none for long are removed.
-    pub(super) async fn check(&mut self, sandboxes: Vec<SandboxInfo>, removes: bool, now: Instant) {
+    /// Returns the ids of the sandboxes that have lost their interface.
+    pub(super) async fn check(&mut self, sandboxes: Vec<SandboxInfo>, removes: bool, now: Instant) -> Vec<String> {
         let (agent, bridge) = (self.agent.clone(), self.bridge.clone());
         let looked = tokio::task::spawn_blocking(move || {
             keep_bridge(&bridge)?;
-            restore(&agent)
+            let records = restore(&agent)?;
+            let mut kernel = Kernel::open()?;
+            let lost = disconnected(&sandboxes, &records, |address| matches!(kernel.path(address), Ok(None)));
+            io::Result::Ok((sandboxes, records, lost))
         });
-        let records = match looked.await.map_err(io::Error::other).flatten() {
-            Ok(records) => records,
+        let (sandboxes, records, lost) = match looked.await.map_err(io::Error::other).flatten() {
+            Ok(found) => found,
             Err(error) => {
                 tracing::warn!(%error, "the pods' interfaces cannot be checked");
-                return;
+                return Vec::new();
             }
         };
         self.foreign = foreign(&sandboxes, &records);
         if !removes {
-            return;
+            return lost;
         }
         for orphan in self.expired(&sandboxes, &records, now) {
             let sandbox = orphan.sandbox.clone();
@@ -68,6 +72,7 @@ impl Upkeep {
                 );
             }
         }
+        lost
     }
 
     /// Interfaces whose sandbox the runtime has not listed for longer than it may take to make one.
@@ -95,6 +100,20 @@ fn foreign(sandboxes: &[SandboxInfo], records: &[Record]) -> BTreeSet<IpAddr> {
     let others = sandboxes.iter().filter(|sandbox| sandbox.state == SandboxState::Ready);
     let others = others.filter(|sandbox| !own.contains(sandbox.id.as_str()));
     others.flat_map(|sandbox| sandbox.addresses.iter().copied()).collect()
+}
+
+/// Finds the sandboxes without an interface. Those of another network plugin have no record either, but a route.
+fn disconnected(
+    sandboxes: &[SandboxInfo],
+    records: &[Record],
+    mut lacks_route: impl FnMut(IpAddr) -> bool,
+) -> Vec<String> {
+    let lost = sandboxes.iter().filter(|sandbox| {
+        sandbox.state == SandboxState::Ready
+            && records.iter().all(|record| record.attachment.sandbox != sandbox.id)
+            && sandbox.addresses.first().copied().is_some_and(&mut lacks_route)
+    });
+    lost.map(|sandbox| sandbox.id.clone()).collect()
 }
 
 /// Looks after the bridge of an earlier version: its pods reach new ones, and it goes with the last of them.
@@ -168,6 +187,14 @@ mod tests {
         let both = [sandbox("kept", "10.1.2.4"), sandbox("gone", "10.1.2.3")];
         assert!(names(&both, 200).is_empty(), "it is listed again");
         assert!(names(&sandboxes, 300).is_empty(), "the time counts anew");
+    }
+
+    #[test]
+    fn a_sandbox_without_interface_and_route_is_disconnected() {
+        let sandboxes = [sandbox("lost", "10.1.2.9"), sandbox("kept", "10.1.2.3")];
+        let records = [record("kept", "10.1.2.3")];
+        assert_eq!(disconnected(&sandboxes, &records, |_| true), ["lost"]);
+        assert!(disconnected(&sandboxes, &records, |_| false).is_empty());
     }
 
     #[test]
