@@ -3,7 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use serde_json::json;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
 
 use super::plugin::{LOOPBACK_PROGRAM_NAME, PROGRAM_NAME, VERSIONS};
 use crate::paths::replace_file;
@@ -12,6 +14,8 @@ use crate::paths::replace_file;
 const CONFIGURATION_FILE: &str = "10-trireme.conflist";
 /// Runtimes that do not choose among `cniVersions` use this one: containerd 1.4 knows it.
 const VERSION_FOR_OLD_RUNTIMES: &str = "0.4.0";
+/// All runtimes of a machine keep the results of plugins here, until they remove the sandbox.
+pub(super) const RESULTS_DIRECTORY: &str = "/var/lib/cni/results";
 
 /// Directories in which a container runtime looks for network plugins.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +103,27 @@ impl PluginDirectories {
     }
 }
 
+/// Removes the results for an agent's sandboxes. A runtime that was killed leaves them.
+pub(super) fn remove_results(directory: &Path, agent: &str) -> io::Result<()> {
+    for entry in std::fs::read_dir(directory).into_iter().flatten() {
+        let path = entry?.path();
+        if let Some(sandbox) = sandbox_of_result(&path, agent) {
+            remove_file(&directory.join(format!("cni-loopback-{sandbox}-lo")))?;
+            remove_file(&path)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns `None` for the result of another plugin or agent.
+fn sandbox_of_result(path: &Path, agent: &str) -> Option<String> {
+    let result: Value = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+    let text = STANDARD.decode(result["config"].as_str()?).ok()?;
+    let configuration: Value = serde_json::from_slice(&text).ok()?;
+    let sandbox = result["containerId"].as_str()?;
+    (configuration["plugins"][0]["agent"] == agent).then(|| sandbox.to_owned())
+}
+
 fn remove_file(path: &Path) -> io::Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -109,6 +134,23 @@ fn remove_file(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_results_of_one_agent_are_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = |id: &str| {
+            [format!("trireme-{id}-eth0"), format!("cni-loopback-{id}-lo")].map(|name| directory.path().join(name))
+        };
+        for id in ["a", "b"] {
+            let config = STANDARD.encode(json!({ "plugins": [{ "agent": id }] }).to_string());
+            let [own, loopback] = files(id);
+            std::fs::write(own, json!({ "containerId": id, "config": config }).to_string()).unwrap();
+            std::fs::write(loopback, "{}").unwrap();
+        }
+        remove_results(directory.path(), "a").unwrap();
+        assert_eq!(files("a").map(|path| path.exists()), [false; 2]);
+        assert_eq!(files("b").map(|path| path.exists()), [true; 2]);
+    }
 
     #[test]
     fn the_plugin_is_installed_and_removed() {
@@ -124,7 +166,7 @@ mod tests {
             }
         }
         let text = std::fs::read(directories.configurations.join(CONFIGURATION_FILE)).unwrap();
-        let configuration: serde_json::Value = serde_json::from_slice(&text).unwrap();
+        let configuration: Value = serde_json::from_slice(&text).unwrap();
         assert_eq!(configuration["plugins"][0]["nodeNetwork"], "/data/network.json");
         directories.uninstall().unwrap();
         directories.uninstall().unwrap();

@@ -110,13 +110,14 @@ impl PodNetwork {
         directories.install(program, &agent_id(instance), file)
     }
 
-    /// Removes every interface of an agent's pods, and the routes to those of other nodes.
+    /// Removes every interface of an agent's pods with the runtime's record of it, and the routes to those of other nodes.
     ///
     /// # Errors
     /// Fails if the kernel refuses it.
     pub fn remove(instance: &str) -> io::Result<()> {
         attachment::detach_others(&agent_id(instance), |_| false)?;
         routes::remove_all(&agent_id(instance))?;
+        installation::remove_results(installation::RESULTS_DIRECTORY.as_ref(), &agent_id(instance))?;
         upkeep::remove_bridge(&super::bridge_name(instance))
     }
 
