@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -16,8 +17,8 @@ use super::state::{Changes, Key, NetworkState};
 /// Longest request head that is read.
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Requests to one port that are answered at the same time. A further one ends the oldest, so that idle clients block no others.
-const REQUESTS_MAX: usize = 64;
+/// Requests to all ports that are answered at the same time. A further one ends the oldest, so that idle clients block no others.
+const REQUESTS_MAX: usize = 256;
 /// A port that another program uses is tried again after this time.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -25,6 +26,24 @@ const BIND_RETRY_DELAY: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct HealthChecks {
     servers: BTreeMap<(String, String), Server>,
+    open: OpenRequests,
+}
+
+/// Requests under way, the oldest first. All ports share one limit, because a tenant can have thousands of ports.
+#[derive(Clone, Debug, Default)]
+struct OpenRequests(Arc<Mutex<VecDeque<AbortHandle>>>);
+
+impl OpenRequests {
+    fn add(&self, request: AbortHandle) {
+        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        open.retain(|known| !known.is_finished());
+        if open.len() >= REQUESTS_MAX
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
+        }
+        open.push_back(request);
+    }
 }
 
 #[derive(Debug)]
@@ -70,7 +89,7 @@ impl HealthChecks {
         self.servers.remove(name);
         let (ready, receiver) = watch::channel(ready);
         let mut task = JoinSet::new();
-        task.spawn(serve(port, name.clone(), receiver));
+        task.spawn(serve(port, name.clone(), receiver, self.open.clone()));
         let server = Server {
             port,
             ready,
@@ -80,7 +99,7 @@ impl HealthChecks {
     }
 }
 
-async fn serve(port: u16, service: (String, String), ready: watch::Receiver<usize>) {
+async fn serve(port: u16, service: (String, String), ready: watch::Receiver<usize>, open: OpenRequests) {
     let mut is_told = false;
     let listener = loop {
         // Without IPv6 the first address cannot be used.
@@ -104,7 +123,6 @@ async fn serve(port: u16, service: (String, String), ready: watch::Receiver<usiz
         }
         tokio::time::sleep(BIND_RETRY_DELAY).await;
     };
-    let mut open: VecDeque<AbortHandle> = VecDeque::new();
     let mut requests = JoinSet::new();
     loop {
         while requests.try_join_next().is_some() {}
@@ -114,15 +132,11 @@ async fn serve(port: u16, service: (String, String), ready: watch::Receiver<usiz
             continue;
         };
         let answer = answer(&service, *ready.borrow());
-        open.retain(|request| !request.is_finished());
-        if open.len() >= REQUESTS_MAX
-            && let Some(oldest) = open.pop_front()
-        {
-            oldest.abort();
-        }
-        open.push_back(requests.spawn(async move {
+        open.add(requests.spawn(async move {
             let _ = tokio::time::timeout(REQUEST_TIMEOUT, respond(stream, &answer)).await;
         }));
+        // An aborted request closes its socket only when it runs.
+        tokio::task::yield_now().await;
     }
 }
 
