@@ -36,17 +36,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
         opened => opened.map_err(|error| explain(error, path))?,
     };
     let mut tree = Tree { root: &root, moved: 0 };
-    // Directories that were too deep are then at the top.
-    loop {
-        let names = names(&root)?;
-        if names.is_empty() {
-            break;
-        }
-        for name in names {
-            tree.remove(root.as_fd(), &name, 1)
-                .map_err(|error| explain(error, path))?;
-        }
-    }
+    tree.empty(&root, 0).map_err(|error| explain(error, path))?;
     Ok(unlink(parent.as_fd(), &name, AtFlags::REMOVEDIR)?)
 }
 
@@ -65,6 +55,22 @@ struct Tree<'a> {
 }
 
 impl Tree<'_> {
+    /// Removes the entries of a directory while it reads them, because their names can take gigabytes.
+    fn empty(&mut self, directory: &OwnedFd, depth: usize) -> Result<(), Errno> {
+        // A pass can miss entries, such as the directories that it has moved up.
+        let mut had_entries = true;
+        while std::mem::take(&mut had_entries) {
+            for entry in Dir::read_from(directory)? {
+                let entry = entry?;
+                if !matches!(entry.file_name().to_bytes(), b"." | b"..") {
+                    had_entries = true;
+                    self.remove(directory.as_fd(), entry.file_name(), depth + 1)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn remove(&mut self, parent: BorrowedFd<'_>, name: &CStr, depth: usize) -> Result<(), Errno> {
         let own = match open_child(parent, name) {
             Ok(own) => own,
@@ -75,9 +81,7 @@ impl Tree<'_> {
         if depth > DEPTH_MAX {
             return self.move_up(parent, name);
         }
-        for child in names(&own)? {
-            self.remove(own.as_fd(), &child, depth + 1)?;
-        }
+        self.empty(&own, depth)?;
         unlink(parent, name, AtFlags::REMOVEDIR)
     }
 
@@ -115,17 +119,6 @@ fn open_child(parent: BorrowedFd<'_>, name: &CStr) -> Result<OwnedFd, Errno> {
         }
         opened => opened,
     }
-}
-
-fn names(directory: &OwnedFd) -> Result<Vec<CString>, Errno> {
-    let mut names = Vec::new();
-    for entry in Dir::read_from(directory)? {
-        let name = entry?.file_name().to_owned();
-        if !matches!(name.to_bytes(), b"." | b"..") {
-            names.push(name);
-        }
-    }
-    Ok(names)
 }
 
 #[cfg(test)]
@@ -182,5 +175,17 @@ mod tests {
         assert!(host.join("data").exists());
         remove(&tree).unwrap();
         assert!(!tree.exists() && host.join("data").exists());
+    }
+
+    #[test]
+    fn a_directory_that_takes_many_reads_is_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let tree = directory.path().join("tree");
+        std::fs::create_dir_all(tree.join("wide")).unwrap();
+        for number in 0..1_000 {
+            std::fs::write(tree.join(format!("wide/{number:0250}")), []).unwrap();
+        }
+        remove(&tree).unwrap();
+        assert!(!tree.exists());
     }
 }
