@@ -296,6 +296,8 @@ pub(crate) const EXPANDED_VALUE_MAX_BYTES: usize = 1024 * 1024;
 pub(crate) const EXPANDED_WORDS_MAX_BYTES: usize = 8 * 1024 * 1024;
 /// Maximum length of a subPath or a program's name after its references are expanded, in bytes. It is that of Linux.
 pub(crate) const EXPANDED_PATH_MAX_BYTES: usize = 4096;
+/// Maximum number of directories and files that the agent makes for one mount within a volume of configuration.
+pub(crate) const NESTED_MOUNT_DEPTH_MAX: usize = 12;
 /// Maximum size of the files that the agent writes into the volumes of one pod, in bytes.
 pub(crate) const VOLUME_FILES_MAX_BYTES: usize = 256 * 1024 * 1024;
 /// Maximum size of the contents of these files in one volume, in bytes. Each concurrent start can take this much memory.

@@ -22,7 +22,7 @@ const FILE_MODE_MASK: i32 = 0o777;
 /// Mode of a token that belongs to a user or a group of the pod.
 const OWNED_TOKEN_MODE: u32 = 0o600;
 /// Space that even an empty file takes, in bytes.
-pub(super) const FILE_MIN_BYTES: usize = 4096;
+const FILE_MIN_BYTES: usize = 4096;
 
 /// Content of a volume.
 #[derive(Debug, PartialEq)]
@@ -328,14 +328,15 @@ fn plain(path: &str) -> Result<PathBuf, ConfigProblem> {
     Ok(plain)
 }
 
+/// Returns the space that a file can take, in bytes. Each directory on the way can be a new one.
+pub(super) fn space_of(path: &Path, content: &[u8]) -> usize {
+    content.len().max(FILE_MIN_BYTES) + path.components().skip(1).count() * FILE_MIN_BYTES
+}
+
 fn add(files: &mut Files<'_>, path: &str, content: Vec<u8>, mode: Option<i32>) -> Result<(), ConfigProblem> {
     let path = plain(path)?;
     files.contents.spend(content.len())?;
-    // Each directory on the way can be a new one.
-    let directories = path.components().count() - 1;
-    files
-        .budget
-        .spend(content.len().max(FILE_MIN_BYTES) + directories * FILE_MIN_BYTES)?;
+    files.budget.spend(space_of(&path, &content))?;
     let mode = mode.unwrap_or(FILE_MODE_DEFAULT) & FILE_MODE_MASK;
     let mode = u32::try_from(mode).map_err(|_| ConfigProblem(format!("{mode} is not a file mode")))?;
     files.by_path.insert(

@@ -110,9 +110,7 @@ fn prepare_one(
     let is_mounted = context.node.mounts_volumes();
     if let Some(size_bytes) = memory::size_of(context, volume).filter(|_| is_mounted) {
         if let Content::Files(files) = &content {
-            let sizes = files
-                .values()
-                .map(|file| file.content.len().max(content::FILE_MIN_BYTES));
+            let sizes = files.iter().map(|(path, file)| content::space_of(path, &file.content));
             in_memory.spend(sizes.sum()).map_err(|problem| refused(problem.0))?;
         }
         make_in_memory((pod_directory, &volume.name), &place, size_bytes).map_err(io_failed)?;

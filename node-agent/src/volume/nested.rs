@@ -4,6 +4,7 @@
 //! there.
 
 use super::atomic::{DATA, make_directory};
+use crate::limits::NESTED_MOUNT_DEPTH_MAX;
 use crate::paths::join_relative;
 use crate::runtime::Mount;
 use std::io;
@@ -50,7 +51,12 @@ fn make_place(volume: &Path, below: &Path, is_file: bool) -> io::Result<()> {
         return Ok(());
     }
     let mut place = volume.to_owned();
-    for part in below.components() {
+    for (depth, part) in below.components().enumerate() {
+        // In a Secret's volume, each directory takes memory outside the pod's limit.
+        if depth >= NESTED_MOUNT_DEPTH_MAX {
+            let message = format!("it is more than {NESTED_MOUNT_DEPTH_MAX} directories deep; shorten its mountPath");
+            return Err(io::Error::other(message));
+        }
         place.push(part);
         if place.is_symlink() {
             break;
@@ -111,5 +117,14 @@ mod tests {
         write();
         assert!(host("config/deep/data").is_dir() && host("config/key").is_file());
         assert!(!host("config/deep/data/key").exists() && !host("data/key").exists());
+    }
+
+    #[test]
+    fn the_depth_of_a_place_is_limited() {
+        let volume = tempfile::tempdir().unwrap();
+        super::super::atomic::write(volume.path(), &BTreeMap::new(), None).unwrap();
+        let make = |depth: usize| make_place(volume.path(), Path::new(&vec!["a"; depth].join("/")), false);
+        make(NESTED_MOUNT_DEPTH_MAX).unwrap();
+        assert!(make(NESTED_MOUNT_DEPTH_MAX + 1).is_err());
     }
 }
