@@ -272,15 +272,15 @@ pub(crate) fn used(place: &Path) -> DiskUse {
         bytes: of_file(root.blocks()).bytes.saturating_sub(root.blksize()),
         inodes: 0,
     };
-    if add_below(place, (root.dev(), 0), &mut sum) {
+    if add_below(place, (root.dev(), 0), &mut sum, &mut BTreeSet::new()) {
         sum
     } else {
         all_in_use(place)
     }
 }
 
-/// Adds the entries of a directory. Returns false if some are too deep.
-fn add_below(directory: &Path, (device, depth): (u64, usize), sum: &mut DiskUse) -> bool {
+/// Adds the entries of a directory. Returns false if some are too deep. `linked` has the counted inodes with several names.
+fn add_below(directory: &Path, (device, depth): (u64, usize), sum: &mut DiskUse, linked: &mut BTreeSet<u64>) -> bool {
     if depth > limits::MEASURED_DEPTH_MAX {
         return false;
     }
@@ -300,9 +300,11 @@ fn add_below(directory: &Path, (device, depth): (u64, usize), sum: &mut DiskUse)
         let Some(file) = found.ok().filter(|file| device_of(file) == device) else {
             continue;
         };
-        *sum = sum.plus(of_file(file.stx_blocks));
+        // A further name takes no blocks, but counts against the limit of a scan.
+        let is_new = file.stx_nlink <= 1 || linked.insert(file.stx_ino);
+        *sum = sum.plus(of_file(if is_new { file.stx_blocks } else { 0 }));
         if FileType::from_raw_mode(file.stx_mode.into()) == FileType::Directory
-            && !add_below(&entry.path(), (device, depth + 1), sum)
+            && !add_below(&entry.path(), (device, depth + 1), sum, linked)
         {
             return false;
         }
@@ -522,5 +524,15 @@ mod tests {
         let images = directory.path().join("snapshots");
         let total = files.measure(&BTreeMap::new(), Some(&images)).total(&Pod::default());
         assert_eq!(total.bytes / SIZE as u64, 4, "{total:?}");
+    }
+
+    #[test]
+    fn the_blocks_of_a_file_with_two_names_count_once() {
+        const SIZE: usize = 1 << 20;
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("data");
+        std::fs::write(&file, vec![7; SIZE]).unwrap();
+        std::fs::hard_link(&file, directory.path().join("link")).unwrap();
+        assert_eq!(used(directory.path()).bytes / SIZE as u64, 1);
     }
 }
