@@ -6,8 +6,8 @@
 mod attaches;
 mod commands;
 mod messages;
-mod oversized;
 mod piped;
+mod pulled;
 mod slots;
 pub(super) mod snapshots;
 mod streaming;
@@ -739,7 +739,7 @@ impl Runtime for CriRuntime {
             let mut images = self.images.clone();
             let pulled = images.pull_image(request);
             let answer = call_within("pulling an image", limits::IMAGE_PULL_TIMEOUT, pulled).await?;
-            oversized::remove_if_oversized(images, answer.image_ref.clone()).await?;
+            pulled::check(images, self.socket.clone(), answer.image_ref.clone()).await?;
             // With the policy `Always`, most pulls unpack nothing.
             Ok::<_, RuntimeError>(present.is_none_or(|present| present.id != answer.image_ref))
         };

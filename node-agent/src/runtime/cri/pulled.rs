@@ -1,20 +1,24 @@
-//! Removes pulled images whose configuration is too large.
+//! Removes pulled images whose configuration is too large, and keeps the others removable.
 //!
 //! The runtime keeps each configuration in memory, outside the limits of pods. Its list of images contains their users, so a few long
 //! ones would break the list, and with it the removal of unused images.
 
 use super::super::RuntimeError;
-use super::{call, is_too_large, messages};
+use super::{call, is_too_large, messages, run_tool};
+use crate::image::repository_of;
 use crate::limits::{IMAGE_CONFIGURATION_MAX_BYTES, IMAGE_USER_MAX_BYTES};
+use std::ffi::OsStr;
+use std::path::PathBuf;
 use tonic::transport::Channel;
 use trireme_proto::cri::v1 as cri;
 use trireme_proto::cri::v1::image_service_client::ImageServiceClient;
 
 const OPERATION: &str = "checking a pulled image";
 
-/// Removes the image with this id and fails, if it is too large. Goes on if the caller stops waiting.
-pub(super) async fn remove_if_oversized(
+/// Removes the image with this id and fails, if it is too large. Else makes sure that it has a digest. Goes on if the caller stops waiting.
+pub(super) async fn check(
     mut images: ImageServiceClient<Channel>,
+    socket: PathBuf,
     id: String,
 ) -> Result<(), RuntimeError> {
     let check = tokio::spawn(async move {
@@ -24,9 +28,18 @@ pub(super) async fn remove_if_oversized(
             verbose: true,
         };
         let status = call(OPERATION, images.image_status(request)).await;
+        let missing = status
+            .as_ref()
+            .ok()
+            .and_then(|status| missing_digest(status.image.as_ref()?));
         let is_refused = status.map_or_else(|error| is_too_large(&error), |status| is_oversized(&status));
         if is_refused {
             let _ = call(OPERATION, images.remove_image(cri::RemoveImageRequest { image })).await;
+        } else if let Some(name) = missing {
+            let arguments = ["images", "tag", "--force", id.as_str(), name.as_str()].map(OsStr::new);
+            if let Err(error) = run_tool(&socket, OPERATION, &arguments).await {
+                tracing::warn!(id, error = error.one_line(), "cannot mark a pulled image as removable");
+            }
         }
         is_refused
     });
@@ -40,6 +53,20 @@ pub(super) async fn remove_if_oversized(
              {IMAGE_USER_MAX_BYTES}; build it with a smaller one"
         ),
     })
+}
+
+/// Returns a name with a digest for an image that lacks one. containerd 1 records none for Docker's schema 1, so the image would count
+/// as imported and stay for ever.
+fn missing_digest(image: &cri::Image) -> Option<String> {
+    // Another pull can have taken its name.
+    let repository = image
+        .repo_tags
+        .first()
+        .map_or("trireme.local/pulled", |name| repository_of(name));
+    image
+        .repo_digests
+        .is_empty()
+        .then(|| format!("{repository}@{}", image.id))
 }
 
 fn is_oversized(status: &cri::ImageStatusResponse) -> bool {
@@ -64,5 +91,17 @@ mod tests {
             status.info.insert("info".to_owned(), "c".repeat(configuration_bytes));
             assert_eq!(is_oversized(&status), expected, "{user_bytes}, {configuration_bytes}");
         }
+    }
+
+    #[test]
+    fn an_image_without_a_digest_gets_one() {
+        let mut image = cri::Image {
+            id: "sha256:1f".to_owned(),
+            repo_tags: vec!["a.b:5000/old:1".to_owned()],
+            ..Default::default()
+        };
+        image.repo_digests = missing_digest(&image).into_iter().collect();
+        assert_eq!(image.repo_digests, ["a.b:5000/old@sha256:1f"]);
+        assert_eq!(missing_digest(&image), None);
     }
 }
