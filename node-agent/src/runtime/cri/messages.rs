@@ -22,6 +22,8 @@ const ANNOTATION_IMAGE: &str = "trireme.io/image";
 /// Annotation with the number of a container's run, by the kubelet's name. The number that is part of the runtime's own name can be
 /// higher, see [`rename`].
 const ANNOTATION_ATTEMPT: &str = "io.kubernetes.container.restartCount";
+/// Label that hands a container to containerd's restart monitor. From an image, it can run a program on the node (CVE-2026-53488).
+const LABEL_RESTART: &str = "containerd.io/restart.status";
 /// Distance between the numbers that one run can have in the runtime's names.
 const RENAME_STEP: u32 = 1 << 20;
 /// Kernel files hidden from unprivileged containers, because they expose information about the host.
@@ -214,6 +216,8 @@ fn port_mapping(port: &PortMapping) -> cri::PortMapping {
 pub(super) fn container_config(sandbox: &SandboxConfig, config: &ContainerConfig, node: &str) -> cri::ContainerConfig {
     let mut labels = labels(&sandbox.pod, node);
     labels.insert(LABEL_CONTAINER_NAME.to_owned(), config.name.clone());
+    // This replaces the image's label, and containerd drops empty ones.
+    labels.insert(LABEL_RESTART.to_owned(), String::new());
     let (env, cdi_devices) = (config.env.iter(), config.cdi_devices.iter());
     // Files on the volumes keep their owners, as the pod sees them.
     let ids = id_mappings(sandbox);
@@ -657,5 +661,11 @@ mod tests {
             };
             assert_eq!(group_driver(&status), driver);
         }
+    }
+
+    #[test]
+    fn an_image_cannot_call_the_restart_monitor() {
+        let config = container_config(&SandboxConfig::default(), &ContainerConfig::default(), "node");
+        assert_eq!(config.labels[LABEL_RESTART], "");
     }
 }
