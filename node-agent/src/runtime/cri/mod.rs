@@ -474,6 +474,12 @@ impl CriRuntime {
         run_tool(&self.socket, operation, arguments).await.map(drop)
     }
 
+    async fn present_image(&self, image: &str) -> Result<ImageInfo, RuntimeError> {
+        self.image(image).await?.ok_or_else(|| RuntimeError::NotFound {
+            what: format!("image {image:?}"),
+        })
+    }
+
     async fn remove_snapshot(&self, key: &OsStr) -> Result<(), RuntimeError> {
         let arguments = [OsStr::new("snapshots"), OsStr::new("rm"), key];
         match self.containerd_tool("removing a snapshot", &arguments).await {
@@ -499,6 +505,30 @@ async fn run_tool(socket: &Path, operation: &'static str, arguments: &[&OsStr]) 
         Ok(Ok(output)) => Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
         Ok(Err(error)) => Err(failed(format!("cannot run containerd's tool ctr: {error}"))),
         Err(_) => Err(failed("ctr did not finish in time".to_owned())),
+    }
+}
+
+/// Mounts a snapshot of an image. containerd does not record an image under its id if it was imported under a used name.
+async fn mount_snapshot(
+    socket: &Path,
+    operation: &'static str,
+    image: &ImageInfo,
+    place: &Path,
+) -> Result<(), RuntimeError> {
+    let mut arguments = [
+        OsStr::new("images"),
+        OsStr::new("mount"),
+        OsStr::new(&image.id),
+        place.as_os_str(),
+    ];
+    let unrecorded = format!("ctr: image {:?}: not found", image.id);
+    let name = image.digests.first().or(image.names.first());
+    match (run_tool(socket, operation, &arguments).await, name) {
+        (Err(RuntimeError::Failed { message, .. }), Some(name)) if message.ends_with(&unrecorded) => {
+            arguments[2] = OsStr::new(name);
+            run_tool(socket, operation, &arguments).await.map(drop)
+        }
+        (mounted, _) => mounted.map(drop),
     }
 }
 
@@ -794,14 +824,7 @@ impl Runtime for CriRuntime {
             operation: OPERATION,
             source,
         })?;
-        let name = crate::image::normalise(image)?;
-        let mount = [
-            OsStr::new("images"),
-            OsStr::new("mount"),
-            OsStr::new(&name),
-            place.as_os_str(),
-        ];
-        self.containerd_tool(OPERATION, &mount).await?;
+        mount_snapshot(&self.socket, OPERATION, &self.present_image(image).await?, place).await?;
         // containerd would remove the snapshot after a day.
         let label = [
             OsStr::new("snapshots"),
