@@ -184,6 +184,11 @@ impl Layout {
         self.root.join("fifos")
     }
 
+    /// Mounts of images that are being checked, with a runtime that the agent has not started.
+    pub(crate) fn image_checks(&self) -> PathBuf {
+        self.root.join("image-checks")
+    }
+
     /// File with the name under which the last agent ran containers.
     pub(crate) fn instance(&self) -> PathBuf {
         self.root.join("instance")

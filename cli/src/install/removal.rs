@@ -9,7 +9,7 @@ use crate::config_file::Daemon;
 const SERVER_DATA: [&str; 6] = ["admin.kubeconfig", "audit", "pki", "programs", "server.json", "store"];
 
 /// Files and directories that an agent makes in its data directory, except the persistent volumes.
-const AGENT_DATA: [&str; 20] = [
+const AGENT_DATA: [&str; 21] = [
     "agent-programs",
     "announced-addresses",
     "arriving-images",
@@ -18,6 +18,7 @@ const AGENT_DATA: [&str; 20] = [
     "dns-addresses",
     "fifos",
     "identity",
+    "image-checks",
     "image-pulls.json",
     "in-service",
     "installation",

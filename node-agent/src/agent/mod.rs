@@ -520,7 +520,7 @@ async fn start_runtime(
             (Arc::new(containerd.runtime().without_old_fifos()), Some(containerd))
         }
         RuntimeChoice::Cri { socket } => {
-            let runtime = CriRuntime::new(socket, &config.instance(), layout.fifos());
+            let runtime = CriRuntime::new(socket, &config.instance(), layout.fifos(), layout.image_checks());
             (Arc::new(runtime.without_old_fifos()), None)
         }
         RuntimeChoice::Process => {

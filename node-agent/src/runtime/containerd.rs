@@ -261,11 +261,8 @@ impl Containerd {
         // In memory, so that a full disk stops no command.
         let fifos = self.config.run_directory.join("fifos");
         let checks = self.config.run_directory.join("image-checks");
-        CriRuntime::new(&self.config.socket(), &self.config.node, fifos).with_own_containerd(
-            Arc::clone(&self.marker),
-            self.config.state().join(BUNDLES),
-            checks,
-        )
+        CriRuntime::new(&self.config.socket(), &self.config.node, fifos, checks)
+            .with_own_containerd(Arc::clone(&self.marker), self.config.state().join(BUNDLES))
     }
 
     /// Starts containerd again whenever it does not respond, and rotates its log. Runs until it is dropped.

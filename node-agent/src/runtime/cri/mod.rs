@@ -78,6 +78,7 @@ pub struct CriRuntime {
     buffered: Slots,
     /// Slots for attaches, with a runtime that does not free them.
     attached: Slots,
+    user_files: Arc<UserFiles>,
     /// `None` for a runtime that the agent has not started: its layers can belong to other programs.
     own: Option<OwnContainerd>,
 }
@@ -87,7 +88,6 @@ struct OwnContainerd {
     marker: Arc<SyncMarker>,
     /// Directory of containerd's bundles.
     bundles: PathBuf,
-    user_files: Arc<UserFiles>,
 }
 
 #[derive(Default)]
@@ -120,8 +120,9 @@ impl std::fmt::Debug for CriRuntime {
 impl CriRuntime {
     /// Creates a client of the runtime at `socket`. It sees only items with the label of `node`. It connects when first
     /// used, and again after the runtime was restarted. The runtime must see the directory `fifos` at the same path.
+    /// Images are mounted below `checks` before their first use.
     #[must_use]
-    pub fn new(socket: &Path, node: &str, fifos: PathBuf) -> Self {
+    pub fn new(socket: &Path, node: &str, fifos: PathBuf, checks: PathBuf) -> Self {
         let path = socket.to_owned();
         let connector = tower::service_fn(move |_: Uri| {
             let path = path.clone();
@@ -141,19 +142,14 @@ impl CriRuntime {
             commands: Commands::default(),
             buffered: Slots::new(limits::BUFFERED_COMMANDS_PER_NAMESPACE_MAX),
             attached: Slots::new(limits::ATTACHES_PER_NAMESPACE_MAX),
+            user_files: UserFiles::new(socket.to_owned(), checks),
             own: None,
         }
     }
 
-    /// Makes pulls and imports record which layers are synced, and removals unmount what containerd leaves in `bundles`. Images are
-    /// mounted below `checks` before their first use.
-    pub(super) fn with_own_containerd(mut self, marker: Arc<SyncMarker>, bundles: PathBuf, checks: PathBuf) -> Self {
-        let user_files = UserFiles::new(self.socket.clone(), checks);
-        self.own = Some(OwnContainerd {
-            marker,
-            bundles,
-            user_files,
-        });
+    /// Makes pulls and imports record which layers are synced, and removals unmount what containerd leaves in `bundles`.
+    pub(super) fn with_own_containerd(mut self, marker: Arc<SyncMarker>, bundles: PathBuf) -> Self {
+        self.own = Some(OwnContainerd { marker, bundles });
         self
     }
 
@@ -845,8 +841,8 @@ impl Runtime for CriRuntime {
         sandbox: &SandboxConfig,
         config: &ContainerConfig,
     ) -> Result<String, RuntimeError> {
-        if let (Some(own), Some(image_id)) = (&self.own, &config.image_id) {
-            own.user_files.check(&self.version().await?, image_id).await?;
+        if let Some(image_id) = &config.image_id {
+            self.check_user_files(image_id).await?;
         }
         make_directory(&sandbox.log_directory.join(&config.name))?;
         if let Some(message) = &config.termination_message {

@@ -3,8 +3,8 @@
 //! A device or a huge file there takes all memory of the node, and a FIFO blocks for ever. The agent looks at both files before
 //! the first container of each image.
 
-use super::super::{RuntimeError, RuntimeVersion};
-use super::run_tool;
+use super::super::{ImageInfo, Runtime as _, RuntimeError, RuntimeVersion};
+use super::{CriRuntime, mount_snapshot, run_tool};
 use crate::limits::{CHECKED_IMAGES_MAX, USER_FILE_LINKS_MAX, USER_FILE_MAX_BYTES};
 use crate::paths::{join_component, make_private_directory};
 use std::collections::BTreeMap;
@@ -33,26 +33,28 @@ pub(super) struct UserFiles {
     by_image_id: Mutex<BTreeMap<String, Arc<OnceCell<Verdict>>>>,
 }
 
-impl UserFiles {
-    pub(super) fn new(socket: PathBuf, directory: PathBuf) -> Arc<Self> {
-        Arc::new(Self {
-            socket,
-            directory,
-            by_image_id: Mutex::default(),
-        })
-    }
-
-    /// Fails if the image could harm this runtime, or cannot be checked. Goes on if the caller stops waiting, so that no mount stays.
-    pub(super) async fn check(self: &Arc<Self>, runtime: &RuntimeVersion, image_id: &str) -> Result<(), RuntimeError> {
-        if !is_affected(runtime) {
+impl CriRuntime {
+    /// Fails if the image could harm this runtime. Goes on if the caller stops waiting, so that no mount stays.
+    pub(super) async fn check_user_files(&self, image_id: &str) -> Result<(), RuntimeError> {
+        let cell = self.user_files.cell(image_id);
+        if cell.get().is_some_and(Result::is_ok) {
             return Ok(());
         }
-        let (this, id) = (Arc::clone(self), image_id.to_owned());
-        let task = tokio::spawn(async move { this.cell(&id).get_or_try_init(|| this.inspect(&id)).await.cloned() });
-        let unrecorded = format!("ctr: image {image_id:?}: not found");
+        let runtime = self.version().await?;
+        if !is_affected(&runtime) {
+            let _ = cell.set(Ok(()));
+            return Ok(());
+        }
+        let (files, image) = (Arc::clone(&self.user_files), self.present_image(image_id).await?);
+        let task = tokio::spawn(async move { cell.get_or_try_init(|| files.inspect(&image)).await.cloned() });
         let verdict = match task.await.map_err(failed)? {
-            // containerd records each pulled image under its id, but not one that an administrator imports under a used name.
-            Err(RuntimeError::Failed { message, .. }) if message.lines().next_back() == Some(unrecorded.as_str()) => {
+            // Another containerd can come without ctr, or keep its layers out of the agent's reach.
+            Err(error) if self.own.is_none() => {
+                tracing::warn!(
+                    image_id,
+                    error = error.one_line(),
+                    "cannot check an image; update containerd"
+                );
                 Ok(())
             }
             inspected => inspected?,
@@ -62,6 +64,16 @@ impl UserFiles {
                 "{problem}, which can harm containerd {} (CVE-2026-47262); put a regular file of at most {USER_FILE_MAX_BYTES} bytes there",
                 runtime.version
             ))
+        })
+    }
+}
+
+impl UserFiles {
+    pub(super) fn new(socket: PathBuf, directory: PathBuf) -> Arc<Self> {
+        Arc::new(Self {
+            socket,
+            directory,
+            by_image_id: Mutex::default(),
         })
     }
 
@@ -74,17 +86,13 @@ impl UserFiles {
         Arc::clone(cells.entry(id.to_owned()).or_default())
     }
 
-    async fn inspect(&self, id: &str) -> Result<Verdict, RuntimeError> {
+    async fn inspect(&self, image: &ImageInfo) -> Result<Verdict, RuntimeError> {
+        let id = image.id.as_str();
         let place = join_component(&self.directory, id).map_err(failed)?;
         make_private_directory(&place).map_err(failed)?;
-        let [images, mount, unmount, remove] = ["images", "mount", "unmount", "--rm"].map(OsStr::new);
+        let [images, unmount, remove] = ["images", "unmount", "--rm"].map(OsStr::new);
         let verdict = async {
-            run_tool(
-                &self.socket,
-                OPERATION,
-                &[images, mount, OsStr::new(id), place.as_os_str()],
-            )
-            .await?;
+            mount_snapshot(&self.socket, OPERATION, image, &place).await?;
             let root = place.clone();
             tokio::task::spawn_blocking(move || check_files(&root))
                 .await
