@@ -3,7 +3,9 @@
 use crate::events::statuses;
 use crate::journal::PodJournal;
 use crate::limits;
-use crate::operations::{OrderFailure, OrderOutcome, ProbeQueue, SaveTurn, Target, Targets, retry_delay};
+use crate::operations::{
+    IMAGE_INSPECT_ERROR, OrderFailure, OrderOutcome, ProbeQueue, SaveTurn, Target, Targets, retry_delay,
+};
 use crate::pod::containers::may_run;
 use crate::pod::machine::{allowed_grace, grace_seconds};
 use crate::pod::probe::{ProbeKind, ProbeState};
@@ -433,6 +435,11 @@ impl PodState {
                     .insert(image.clone(), ImageObservation::Failed(failure));
             }
             Some(Operation::PrepareVolumes) => self.observed.volumes = VolumeObservation::Failed(failure),
+            // The image was unused while the container waited, and may have been removed.
+            Some(Operation::RunContainer { container, .. }) if failure.reason == IMAGE_INSPECT_ERROR => {
+                self.observed.images.remove(&container.image);
+                self.observed.failures.insert(key, failure);
+            }
             _ => {
                 self.observed.failures.insert(key, failure);
             }
@@ -824,5 +831,22 @@ mod tests {
             state.wake_if_due(at(rested));
             assert!(state.is_ready_to_plan(1));
         }
+    }
+
+    #[test]
+    fn a_removed_image_is_pulled_again() {
+        let run = Operation::RunContainer {
+            sandbox_id: String::new(),
+            sandbox: Box::default(),
+            container: Box::default(),
+        };
+        let mut state = PodState::default();
+        state.observed.images.insert(String::new(), ImageObservation::Present);
+        let failure = OrderFailure {
+            reason: IMAGE_INSPECT_ERROR,
+            message: String::new(),
+        };
+        state.failed(Some(&run), failure, Tick::default());
+        assert!(state.observed.images.is_empty());
     }
 }

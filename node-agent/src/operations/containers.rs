@@ -21,6 +21,8 @@ use trireme_proto::api::core::v1::{Container, LifecycleHandler, SeLinuxOptions};
 
 /// Reason for which the node ends a pod that it had accepted too early.
 pub(crate) const UNEXPECTED_ADMISSION_ERROR: &str = "UnexpectedAdmissionError";
+/// Reason of a start that has not found its image.
+pub(crate) const IMAGE_INSPECT_ERROR: &str = "ImageInspectError";
 
 /// A container that may be stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -146,9 +148,9 @@ impl OperationContext {
     /// Binds a container to the image that has the name now, and checks that image's user.
     async fn resolve_image(&self, order: &Order, container: &mut ContainerConfig) -> Result<(), OrderFailure> {
         let image = self.runtime.image(&container.image).await;
-        let Some(image) = image.map_err(of_runtime("ImageInspectError"))? else {
+        let Some(image) = image.map_err(of_runtime(IMAGE_INSPECT_ERROR))? else {
             let message = format!("image {:?} is missing", container.image);
-            return Err(failure("CreateContainerError", message));
+            return Err(failure(IMAGE_INSPECT_ERROR, message));
         };
         container.image_id = Some(image.id);
         Self::check_user(order, container, &image.user)?;
