@@ -179,6 +179,8 @@ pub(crate) struct Observed {
     pub(crate) journal: PodJournal,
     pub(crate) images: BTreeMap<String, ImageObservation>,
     pub(crate) volumes: VolumeObservation,
+    /// A `ReadWriteOncePod` claim of the pod that a deleted pod may still use.
+    pub(crate) taken_claim: Option<String>,
     /// Last operation of each container, if it failed. The pod itself has an empty key.
     pub(crate) failures: BTreeMap<String, Failure>,
     /// Probe results by container id.

@@ -1963,3 +1963,13 @@ fn containers_share_the_room_for_messages() {
         assert_eq!(super::status::state_message(&spec, &message).len(), expected);
     }
 }
+
+#[test]
+fn a_pod_waits_for_a_taken_claim() {
+    let mut world = World::new(mk_pod("Always", vec![mk_container("app")]));
+    world.observed.taken_claim = Some("data".to_owned());
+    assert_eq!(world.step(), "nothing");
+    assert!(world.plan().wake_at.is_some());
+    world.observed.taken_claim = None;
+    assert_eq!(world.step(), "volumes");
+}

@@ -79,6 +79,7 @@ impl Driver {
         self.admit(uid);
         self.give_user_ids(uid);
         self.resize(uid);
+        self.find_taken_claim(uid);
         while self.decide_next(uid, now) {}
     }
 

@@ -1,10 +1,13 @@
 //! Removes the directories of deleted volumes, and reports them to the cluster. Renews the tokens in volumes.
+//! Keeps a second pod from a `ReadWriteOncePod` claim.
 
 use super::Driver;
 use crate::agent::pods::PodState;
 use crate::paths::Layout;
 use crate::pod::VolumeObservation;
+use crate::pod::containers::may_run;
 use crate::pod::spec::spec_of;
+use crate::runtime::SandboxState;
 use crate::session::connection::Cluster;
 use crate::session::reporter::retry_delay;
 use crate::volume::persistent;
@@ -21,6 +24,30 @@ impl Driver {
                 Some(_) => {}
                 None => self.context.tokens.forget(&uid),
             }
+        }
+    }
+
+    /// Makes a new pod wait for its `ReadWriteOncePod` claims. The scheduler does not see a pod that was deleted by force.
+    pub(super) fn find_taken_claim(&mut self, uid: &str) {
+        let Some(state) = self.pods.get(uid) else { return };
+        let (namespace, name) = (&state.identity.namespace, &state.identity.name);
+        let is_taken = |claim: &String| {
+            let volume = persistent::bound_volume(&self.world.references, namespace, claim);
+            let mut others = self
+                .pods
+                .values()
+                .filter(|other| other.identity.namespace == *namespace);
+            volume.is_some_and(|volume| {
+                is_for_one_pod(volume) && others.any(|other| is_up(other) && may_use(other, volume))
+            })
+        };
+        let new = state.pod.iter().filter(|_| !is_up(state));
+        let taken = new
+            .flat_map(|pod| &spec_of(pod).volumes)
+            .filter_map(|volume| persistent::claim_name(name, volume))
+            .find(is_taken);
+        if let Some(state) = self.pods.get_mut(uid) {
+            state.observed.taken_claim = taken;
         }
     }
 
@@ -42,6 +69,17 @@ impl Driver {
             self.tasks.spawn(remove(layout, cluster, Arc::clone(volume)));
         }
     }
+}
+
+fn is_for_one_pod(volume: &PersistentVolume) -> bool {
+    let mut modes = volume.spec.iter().flat_map(|spec| &spec.access_modes);
+    modes.any(|mode| mode == "ReadWriteOncePod")
+}
+
+/// Returns true while a container of the pod may run or be starting.
+fn is_up(state: &PodState) -> bool {
+    let mut sandboxes = state.observed.sandboxes.iter();
+    sandboxes.any(|sandbox| sandbox.state == SandboxState::Ready) || state.observed.containers.iter().any(may_run)
 }
 
 /// Returns true for a pod without object whose containers may use the volume. A pod with an object protects its claims, so
