@@ -8,6 +8,9 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use trireme_proto::api::core::v1::GrpcAction;
 
+/// Maximum size of a response, in bytes. A real one has 2. The agent keeps an unfinished one until the probe's timeout.
+const RESPONSE_MAX_BYTES: usize = 4096;
+
 /// Sends one request. Only the status SERVING is a success. An empty service name means the whole server.
 pub(super) async fn check(check: &GrpcAction, address: Option<IpAddr>) -> Result<(), Failure> {
     let address = address.ok_or_else(|| "the pod has no address yet".to_owned())?;
@@ -25,7 +28,8 @@ pub(super) async fn check(check: &GrpcAction, address: Option<IpAddr>) -> Result
     let request = HealthCheckRequest {
         service: check.service.clone().unwrap_or_default(),
     };
-    match HealthClient::new(channel).check(request).await {
+    let mut client = HealthClient::new(channel).max_decoding_message_size(RESPONSE_MAX_BYTES);
+    match client.check(request).await {
         Ok(answer) => match answer.into_inner().status() {
             ServingStatus::Serving => Ok(()),
             other => Err(format!("service unhealthy (responded with {:?})", other.as_str_name())),
