@@ -21,7 +21,7 @@ mod endpoints;
 pub(crate) mod ephemeral_volume;
 mod event_ttl;
 mod flow_schema;
-mod garbage_collector;
+pub mod garbage_collector;
 mod ip_address;
 pub(crate) mod job;
 mod load_balancer;

@@ -248,6 +248,7 @@ impl Identity {
 pub(crate) fn account_of_controller(controller: &str) -> UserInfo {
     let account = match controller {
         "daemonset-controller" => "daemon-set-controller",
+        "garbage-collector-controller" => "generic-garbage-collector",
         "horizontal-pod-autoscaler-controller" => "horizontal-pod-autoscaler",
         "replicationcontroller-controller" => "replication-controller",
         name => name,

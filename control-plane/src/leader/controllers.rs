@@ -247,7 +247,7 @@ impl Driver {
                 self.queue.complete(item, completion, 0, ended);
                 continue;
             }
-            let was_reviewed = self.waits_for_webhooks(&outcome.writes);
+            let was_reviewed = self.waits_for_webhooks(&item, &outcome.writes);
             let has_place = !was_reviewed || self.reviewed < REVIEWED_RECONCILES_MAX;
             let held = has_place.then(|| self.held_writes(was_reviewed).hold(&outcome.writes));
             let Some(held_bytes) = held.flatten() else {
@@ -282,11 +282,13 @@ impl Driver {
         }
     }
 
-    fn waits_for_webhooks(&self, writes: &[Write]) -> bool {
+    fn waits_for_webhooks(&self, item: &WorkItem, writes: &[Write]) -> bool {
+        let name = self.controllers[item.controller].name();
         let registry = &self.context.registry;
         writes.iter().any(|write| {
             matches!(write, Write::Create(object) if registry.waits_for_webhooks(&**object))
                 || matches!(write, Write::Scale { info, key, .. } if registry.scale_waits_for_webhooks(info, key))
+                || matches!(write, Write::Delete { info, key, .. } if registry.deletion_waits_for_webhooks(name, info, key))
                 || matches!(write, Write::Migrate(info) if info.is_custom())
         })
     }

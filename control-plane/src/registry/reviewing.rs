@@ -2,7 +2,7 @@
 //!
 //! Nothing foreign stops the house. Nodes, servers and the leader's loops write without webhooks, except for objects that a loop
 //! makes from the template of a user: a rule for pods would have no effect if it did not hold for those of a deployment. The
-//! same holds for the sizes that an autoscaler sets.
+//! same holds for the sizes that an autoscaler sets, and for the deletions of the garbage collector: users choose the owners.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use trireme_logic::{
         Operation,
         matching::{Labels, MatchedRequest, ResourceVersion, versions_of},
     },
-    controllers::recognition::recognizes,
+    controllers::{garbage_collector, recognition::recognizes},
     facts::owners,
     kind::KindInfo,
     kinds,
@@ -67,11 +67,20 @@ impl Registry {
 
     /// Returns true if a loop has to wait for webhooks when it scales this object.
     pub(crate) fn scale_waits_for_webhooks(&self, info: &KindInfo, key: &ObjectKey) -> bool {
+        self.has_rules(Operation::Update, info, Subresource::Scale, key)
+    }
+
+    /// Returns true if a controller has to wait for webhooks when it deletes this object.
+    pub(crate) fn deletion_waits_for_webhooks(&self, controller: &str, info: &KindInfo, key: &ObjectKey) -> bool {
+        controller == garbage_collector::NAME && self.has_rules(Operation::Delete, info, Subresource::None, key)
+    }
+
+    fn has_rules(&self, operation: Operation, info: &KindInfo, part: Subresource, key: &ObjectKey) -> bool {
         let (Some(ops), Some(rules)) = (kinds::ops_of(info), self.admission_rules.known()) else {
             return false;
         };
         let (_, resources) = resources_of(ops);
-        rules.concern(&without_labels(Operation::Update, &resources, Subresource::Scale, key))
+        rules.concern(&without_labels(operation, &resources, part, key))
     }
 
     /// Returns the reviewer of a request; `None` if the rules of none select it.
@@ -251,6 +260,7 @@ fn is_reviewed(permit: &Permit, operation: Operation, info: &KindInfo, part: Sub
         (Some(_), Role::Admin | Role::User | Role::Anonymous) => true,
         (Some(_), Role::Server | Role::Node | Role::System) => false,
         (None, _) if part == Subresource::Scale => permit.is_system(),
+        (None, Role::System) if operation == Operation::Delete => permit.identity().name() == garbage_collector::NAME,
         (None, _) => permit.is_system() && operation == Operation::Create && is_from_template(info),
     };
     is_possible && !is_exempt(info)

@@ -19,6 +19,8 @@ use crate::{
     world::{Change, World},
 };
 
+/// Name of the controller.
+pub const NAME: &str = "garbage-collector-controller";
 /// Finalizer of an owner that waits until its dependents are deleted.
 pub(crate) const FOREGROUND: &str = "foregroundDeletion";
 /// Finalizer of an owner whose dependents are kept.
@@ -45,7 +47,7 @@ enum Owner {
 
 impl Controller for GarbageCollector {
     fn name(&self) -> &'static str {
-        "garbage-collector-controller"
+        NAME
     }
 
     fn keys_for(&self, change: &Change, world: &World, keys: &mut BTreeSet<ObjectKey>) {

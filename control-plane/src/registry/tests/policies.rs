@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use trireme_logic::{
     admission::Operation,
+    controllers::garbage_collector,
     kinds::Catalogue,
     testing::{custom_definition, labels, mk_owner, mk_replica_set},
 };
@@ -16,7 +17,7 @@ use trireme_proto::api::{
 };
 
 use super::{migrating::put, *};
-use crate::auth::Authorizer;
+use crate::{auth::Authorizer, registry::DeleteOptions};
 
 fn new_pods() -> Value {
     json!({"resourceRules": [
@@ -189,4 +190,34 @@ async fn a_policy_cannot_hide_a_pod_from_its_owner() {
                  not find it";
     assert_eq!(error.message(), words);
     assert_eq!(reason(harness.get_pod("db").await), Reason::NotFound);
+}
+
+/// Requires this expression of each creation and deletion of a pod.
+async fn require_of_pods(harness: &Harness, expression: &str) {
+    let mut rules = new_pods();
+    rules["resourceRules"][0]["operations"] = json!(["CREATE", "DELETE"]);
+    let policy: ValidatingAdmissionPolicy = serde_json::from_value(json!({"metadata": {"name": "pods"}, "spec": {
+        "matchConstraints": rules,
+        "validations": [{"expression": expression}],
+    }}))
+    .expect("a policy");
+    let binding = json!({"metadata": {"name": "all"}, "spec": {"policyName": "pods", "validationActions": ["Deny"]}});
+    let binding: ValidatingAdmissionPolicyBinding = serde_json::from_value(binding).expect("a binding");
+    harness.create(policy).await.expect("created");
+    harness.create(binding).await.expect("created");
+    let registry = harness.registry.clone();
+    until(|| registry.waits_for_webhooks(&mk_pod("web"))).await;
+}
+
+#[tokio::test]
+async fn a_policy_keeps_an_object_from_the_garbage_collector() {
+    let harness = Harness::new().await;
+    harness.create(mk_pod("web")).await.expect("created");
+    let expression = "request.userInfo.username != 'system:serviceaccount:kube-system:generic-garbage-collector'";
+    require_of_pods(&harness, expression).await;
+    let (registry, ops, key) = (&harness.registry, ops_of("", "pods"), in_default("web"));
+    assert!(registry.deletion_waits_for_webhooks(garbage_collector::NAME, ops.info(), &key));
+    let permit = Permit::system(garbage_collector::NAME, None);
+    let deleted = registry.delete(&permit, ops, &key, &DeleteOptions::default()).await;
+    assert_eq!(reason(deleted), Reason::Denied);
 }

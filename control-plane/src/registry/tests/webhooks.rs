@@ -61,7 +61,7 @@ async fn the_house_goes_on_with_a_dead_webhook() {
             &DeleteOptions::default(),
         )
         .await;
-    assert!(deleted.expect("garbage is collected").gone);
+    assert!(deleted.expect("other loops than the garbage collector delete").gone);
 
     // Objects that the leader's loops make for users are subject to the users' rules.
     let error = harness.create(mk_pod("web")).await.expect_err("refused");
