@@ -193,6 +193,7 @@ impl Registry {
         has_claims: bool,
         dry_run: bool,
     ) -> Result<Inserted, ApiError> {
+        self.require_readable_params(permit, admitted.object(), None).await?;
         if let Some(reviewer) = reviewer {
             reviewer.validate(Some(admitted.object()), None).await?;
         }

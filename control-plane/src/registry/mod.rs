@@ -41,6 +41,7 @@ mod patch;
 mod pod_ranges;
 mod policing;
 mod policy;
+mod policy_params;
 mod read;
 mod recent_changes;
 mod retry_queues;

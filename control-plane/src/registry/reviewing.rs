@@ -202,7 +202,13 @@ impl Registry {
                 let part = (current.ops(), change.part());
                 let reviewer = self.reviewer(permit, Operation::Update, part, current.key(), dry_run);
                 let Some(reviewer) = reviewer.await? else {
-                    return change.admit(permit);
+                    // Policies and their bindings never have a reviewer.
+                    let admitted = change.admit(permit)?;
+                    if let Some(object) = admitted.object() {
+                        let old = current.object()?;
+                        self.require_readable_params(permit, object, Some(&**old)).await?;
+                    }
+                    return Ok(admitted);
                 };
                 let old = current.object()?;
                 let object = change.for_webhooks(permit);

@@ -221,3 +221,25 @@ async fn a_policy_keeps_an_object_from_the_garbage_collector() {
     let deleted = registry.delete(&permit, ops, &key, &DeleteOptions::default()).await;
     assert_eq!(reason(deleted), Reason::Denied);
 }
+
+#[tokio::test]
+async fn an_author_must_be_able_to_read_new_parameters() {
+    let registry = Harness::new().await.registry;
+    let policy = json!({"metadata": {"name": "keys"}, "spec": {"paramKind": {"apiVersion": "v1", "kind": "Secret"}}});
+    let policy: ValidatingAdmissionPolicy = serde_json::from_value(policy).expect("a policy");
+    let binding = json!({"metadata": {"name": "all"}, "spec": {"policyName": "keys", "paramRef": {"name": "key"}}});
+    let binding: MutatingAdmissionPolicyBinding = serde_json::from_value(binding).expect("a binding");
+    let reader = admin(Verb::Create, "events", "default", "");
+    let other = request(Subject::Node("n1".to_owned()), Verb::Create, "events", "default", "");
+    let objects: [&dyn Object; 2] = [&policy, &binding];
+    for object in objects {
+        for (permit, old, is_allowed) in [
+            (&reader, None, true),
+            (&other, None, false),
+            (&other, Some(object), true),
+        ] {
+            let checked = registry.require_readable_params(permit, object, old).await;
+            assert_eq!(checked.is_ok(), is_allowed, "{object:?}");
+        }
+    }
+}
