@@ -2,6 +2,7 @@
 //!
 //! A change is prepared, shown to webhooks if some want to see it, and then admitted.
 
+use serde_json::Value;
 use trireme_logic::{
     admission::{self, AdmissionRequest, Operation, check_changed_pod},
     apply,
@@ -66,8 +67,8 @@ pub(crate) struct PreparedChange {
 pub(crate) enum ProposedChange {
     /// A change by the registry itself.
     Internal(AdmittedChange),
-    /// A deletion that was requested.
-    Deletion(AdmittedChange),
+    /// A deletion that was requested, with the options that webhooks see.
+    Deletion(AdmittedChange, Vec<(&'static str, Value)>),
     /// A change that was requested.
     Update(Box<PreparedChange>),
 }

@@ -1,6 +1,7 @@
 //! Deletes objects, or marks them for deletion while a grace period or finalizers hold them.
 
 use jiff::Timestamp;
+use serde_json::Value;
 use trireme_logic::{
     controller::mark_terminating,
     field_error::FieldErrors,
@@ -120,7 +121,7 @@ impl Registry {
         let changed = self
             .change(permit, ops, key, attempts, |current| {
                 require_own_record(permit, &**current.object()?)?;
-                deletion(current, options, now).map(ProposedChange::Deletion)
+                deletion(current, options, now).map(|change| ProposedChange::Deletion(change, options.for_webhooks()))
             })
             .await?;
         Ok(changed.into())
@@ -157,6 +158,22 @@ impl DeleteOptions {
             resource_version: preconditions.resource_version.unwrap_or_default(),
             dry_run: !sent.dry_run.is_empty(),
         })
+    }
+
+    /// Returns the grace period and the propagation by their names in JSON, if they are set.
+    fn for_webhooks(&self) -> Vec<(&'static str, Value)> {
+        let policy = match self.propagation {
+            Propagation::Unsaid => None,
+            Propagation::Background | Propagation::AsHeld => Some(BACKGROUND),
+            Propagation::Foreground => Some(FOREGROUND),
+            Propagation::Orphan => Some(ORPHAN),
+        };
+        let mut fields = vec![
+            ("gracePeriodSeconds", Value::from(self.grace_period_seconds)),
+            ("propagationPolicy", Value::from(policy)),
+        ];
+        fields.retain(|(_, value)| !value.is_null());
+        fields
     }
 
     /// Refuses invalid options.

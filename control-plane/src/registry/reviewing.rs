@@ -190,10 +190,13 @@ impl Registry {
     ) -> Result<AdmittedChange, ApiError> {
         match change {
             ProposedChange::Internal(change) => Ok(change),
-            ProposedChange::Deletion(change) => {
+            ProposedChange::Deletion(change, options) => {
                 let whole = (current.ops(), Subresource::None);
                 let reviewer = self.reviewer(permit, Operation::Delete, whole, current.key(), dry_run);
-                if let Some(reviewer) = reviewer.await? {
+                if let Some(mut reviewer) = reviewer.await? {
+                    for (name, value) in options {
+                        reviewer.options[name] = value;
+                    }
                     reviewer.review_deletion(&**current.object()?).await?;
                 }
                 Ok(change)

@@ -243,3 +243,22 @@ async fn an_author_must_be_able_to_read_new_parameters() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_policy_sees_the_grace_period_of_a_deletion() {
+    let harness = Harness::new().await;
+    harness.create(mk_pod("web")).await.expect("created");
+    require_of_pods(&harness, "request.options.gracePeriodSeconds > 0").await;
+    let (permit, key) = (admin(Verb::Delete, "pods", "default", "web"), in_default("web"));
+    for seconds in [0, 1] {
+        let options = DeleteOptions {
+            grace_period_seconds: Some(seconds),
+            ..DeleteOptions::default()
+        };
+        let deleted = harness
+            .registry
+            .delete(&permit, ops_of("", "pods"), &key, &options)
+            .await;
+        assert_eq!(deleted.is_ok(), seconds > 0, "{deleted:?}");
+    }
+}
