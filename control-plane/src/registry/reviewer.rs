@@ -418,7 +418,11 @@ impl Reviewer<'_> {
             request_resource: self.resources[0],
             subresource: self.part.as_str(),
             namespace: &self.key.namespace,
-            name: &self.key.name,
+            // A generated name exists only after the mutating webhooks.
+            name: match self.key.name.as_str() {
+                "" => shown.object["metadata"]["name"].as_str().unwrap_or_default(),
+                name => name,
+            },
             operation: self.operation,
             user: &self.user,
             object: &shown.object,

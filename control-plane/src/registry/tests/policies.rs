@@ -262,3 +262,12 @@ async fn a_policy_sees_the_grace_period_of_a_deletion() {
         assert_eq!(deleted.is_ok(), seconds > 0, "{deleted:?}");
     }
 }
+
+#[tokio::test]
+async fn a_policy_sees_a_generated_name() {
+    let harness = Harness::new().await;
+    require_of_pods(&harness, "request.name == object.metadata.name").await;
+    let mut pod = mk_pod("");
+    pod.metadata.get_or_insert_default().generate_name = "web-".into();
+    harness.create(pod).await.expect("allowed");
+}
