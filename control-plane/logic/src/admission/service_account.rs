@@ -161,13 +161,19 @@ fn account_of(
 }
 
 /// Adds the volume, and its mount to all containers that have nothing at the same path.
-fn mount_token(spec: &mut PodSpec, volume: &str) {
+fn mount_token(spec: &mut PodSpec, new_name: &str) {
+    // A container that a webhook adds shares the volume of the others.
+    let present = spec
+        .volumes
+        .iter()
+        .find(|volume| volume.name.starts_with(VOLUME_PREFIX));
+    let volume = present.map_or(new_name, |volume| volume.name.as_str());
     let mut is_needed = false;
     for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
         is_needed |= add_mount(container, volume);
     }
-    if is_needed {
-        spec.volumes.push(token_volume(volume));
+    if is_needed && present.is_none() {
+        spec.volumes.push(token_volume(new_name));
     }
 }
 
@@ -317,6 +323,23 @@ mod tests {
         let mounts = &spec(&pod).containers[0].volume_mounts;
         assert_eq!((mounts.len(), &mounts[0].name), (1, &volume.name));
         assert_eq!(mounts[0].mount_path, MOUNT_PATH);
+    }
+
+    #[test]
+    fn an_added_container_shares_the_volume() {
+        let mut pod = admitted(mk_pod("shop", "web"), &PodAccount::default());
+        let sidecar = Container {
+            name: "sidecar".into(),
+            volume_mounts: Vec::new(),
+            ..spec(&pod).containers[0].clone()
+        };
+        pod.spec.get_or_insert_default().containers.push(sidecar);
+        let pod = admitted(pod, &PodAccount::default());
+        assert_eq!(spec(&pod).volumes.len(), 1);
+        assert_eq!(
+            spec(&pod).containers[1].volume_mounts[0].name,
+            spec(&pod).volumes[0].name
+        );
     }
 
     /// Conformance: ServiceAccounts should allow opting out of API token automount.
