@@ -43,6 +43,10 @@ const ANNOTATED_BY_STATUS: [&str; 7] = [
     "networking.k8s.io",
     "policy",
 ];
+/// Core resources that also take labels and finalizers with a status. Cloud controllers and network plugins set them that way.
+const LABELLED_BY_STATUS: [&str; 3] = ["nodes", "pods", "services"];
+/// Prefix of the annotations that no status changes. One of them decides which agent owns a node.
+const OWN_ANNOTATIONS: &str = "trireme.io/";
 /// The resource version that a client sends with a change of whatever version there is.
 const ANY_VERSION: &str = "0";
 /// Field manager of Kubernetes' controller for aggregated roles, which can replace ours.
@@ -178,10 +182,14 @@ impl PreparedChange {
             Subresource::Status => {
                 object.prepare_status_update(old);
                 object.stamp(Some(old), self.now);
-                let annotations = std::mem::take(&mut object.metadata_mut().annotations);
+                let sent = std::mem::take(object.metadata_mut());
+                object
+                    .metadata_mut()
+                    .resource_version
+                    .clone_from(&sent.resource_version);
                 keep_metadata(object.metadata_mut(), old.metadata());
                 if takes_annotations(permit, object.info()) {
-                    object.metadata_mut().annotations = annotations;
+                    take_with_status(object.info(), object.metadata_mut(), sent);
                 }
             }
             Subresource::EphemeralContainers | Subresource::Resize => {
@@ -212,9 +220,9 @@ impl PreparedChange {
             Subresource::Status => {
                 let meta = object.metadata();
                 metadata::validate_update(meta, old.metadata(), &mut errors);
-                errors.field("metadata.annotations", |errors| {
-                    metadata::annotations(&meta.annotations, errors);
-                });
+                if is_sent {
+                    metadata::validate(object.info(), meta, &mut errors);
+                }
                 object.validate_status_update(old, &mut errors);
             }
             Subresource::EphemeralContainers | Subresource::Resize => {
@@ -391,6 +399,17 @@ fn takes_annotations(permit: &Permit, info: &KindInfo) -> bool {
     is_client && ANNOTATED_BY_STATUS.contains(&info.group)
 }
 
+/// Takes the metadata that a client can set together with a status.
+fn take_with_status(info: &KindInfo, meta: &mut ObjectMeta, mut sent: ObjectMeta) {
+    meta.annotations.retain(|key, _| key.starts_with(OWN_ANNOTATIONS));
+    sent.annotations.retain(|key, _| !key.starts_with(OWN_ANNOTATIONS));
+    meta.annotations.extend(sent.annotations);
+    if info.group.is_empty() && LABELLED_BY_STATUS.contains(&info.plural) {
+        meta.labels = sent.labels;
+        meta.finalizers = sent.finalizers;
+    }
+}
+
 /// A status update changes nothing of the metadata that other parts of the object are described by.
 fn keep_metadata(meta: &mut ObjectMeta, old: &ObjectMeta) {
     let resource_version = std::mem::take(&mut meta.resource_version);
@@ -427,9 +446,32 @@ fn is_outcome_changed(object: &dyn Object, old: &dyn Object) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use trireme_logic::{kind::Kind, testing::labels};
     use trireme_proto::api::rbac::v1::{AggregationRule, PolicyRule};
 
     use super::*;
+
+    #[test]
+    fn a_status_changes_metadata_except_own_annotations() {
+        let with = |value: &str| ObjectMeta {
+            annotations: labels(&[("note", value), ("trireme.io/installation", value)]),
+            labels: labels(&[("app", value)]),
+            finalizers: vec![value.to_owned()],
+            ..ObjectMeta::default()
+        };
+        for (info, value) in [(&Pod::INFO, "new"), (&Namespace::INFO, "old")] {
+            let mut meta = with("old");
+            take_with_status(info, &mut meta, with("new"));
+            let annotations = labels(&[("note", "new"), ("trireme.io/installation", "old")]);
+            assert_eq!(
+                meta,
+                ObjectMeta {
+                    annotations,
+                    ..with(value)
+                }
+            );
+        }
+    }
 
     #[test]
     fn only_the_controller_empties_an_aggregated_role() {

@@ -15,10 +15,7 @@ use crate::{
 /// Validates a change of the annotations and of the spec. Allowed in the spec are new images, an earlier deadline, additional tolerations, and fewer
 /// scheduling gates.
 pub(super) fn validate(pod: &Pod, old: &Pod, errors: &mut FieldErrors) {
-    errors.field("metadata.annotations", |errors| {
-        let (new, old) = (metadata_of(pod), metadata_of(old));
-        pod_spec::validate_annotation_changes(&new.annotations, &old.annotations, errors);
-    });
+    annotations(pod, old, errors);
     if pod.spec == old.spec {
         return;
     }
@@ -43,6 +40,7 @@ pub(super) fn validate(pod: &Pod, old: &Pod, errors: &mut FieldErrors) {
 
 /// Validates a change of the status: a finished pod stays finished (invariant I4).
 pub(super) fn validate_status(pod: &Pod, old: &Pod, errors: &mut FieldErrors) {
+    annotations(pod, old, errors);
     let phase = |pod: &Pod| {
         pod.status
             .as_ref()
@@ -60,6 +58,13 @@ pub(super) fn validate_status(pod: &Pod, old: &Pod, errors: &mut FieldErrors) {
         if !phases.contains(&new.as_str()) {
             errors.field("phase", |errors| errors.not_supported(&new, &phases[1..]));
         }
+    });
+}
+
+fn annotations(pod: &Pod, old: &Pod, errors: &mut FieldErrors) {
+    errors.field("metadata.annotations", |errors| {
+        let (new, old) = (metadata_of(pod), metadata_of(old));
+        pod_spec::validate_annotation_changes(&new.annotations, &old.annotations, errors);
     });
 }
 
