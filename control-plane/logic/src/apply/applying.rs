@@ -179,9 +179,8 @@ impl Applying<'_> {
 
         let merged = merge(self.of_type, self.live, &config);
         let object = match last {
-            Some(last) if last.api_version == self.change.api_version => self.prune(&merged, &last.fields, &managers),
-            // Fields applied in another version stay. They lose their owner if the configuration leaves them out.
-            Some(_) | None => merged,
+            Some(last) => self.prune(&merged, &last.fields, &managers),
+            None => merged,
         };
 
         managers.entries.remove(&id);
@@ -218,16 +217,13 @@ impl Applying<'_> {
 
     /// Removes fields that the manager applied last time, left out now, and that no other manager owns. A parent field
     /// stays if it contains fields of others.
+    ///
+    /// A path means the same field in all API versions. So a field that this version has renamed stays.
     fn prune(&self, merged: &Value, last: &FieldSet, managers: &Managers) -> Value {
         let of_type = self.of_type;
         let last = with_fields_above(of_type, last);
         let all = with_fields_above(of_type, &fields_of(of_type, merged));
-        let owned: Vec<&FieldSet> = managers
-            .entries
-            .values()
-            .filter(|managed| managed.api_version == self.change.api_version)
-            .map(|managed| &managed.fields)
-            .collect();
+        let owned: Vec<&FieldSet> = managers.entries.values().map(|managed| &managed.fields).collect();
         let owned = with_fields_above(of_type, &FieldSet::union_of(&owned));
         let left_by = |value: &Value| with_fields_above(of_type, &fields_of(of_type, value));
 

@@ -263,3 +263,16 @@ fn owners_can_be_set_and_forgotten_through_the_object() {
     let raw = taken[0].fields_v1.as_ref().expect("a set").raw.clone();
     assert_eq!(raw, r#"{"f:data":{}}"#);
 }
+
+#[test]
+fn an_apply_prunes_by_the_owners_of_all_versions() {
+    for older in ["one", "other"] {
+        let mut server = Server::new("autoscaling", "HorizontalPodAutoscaler");
+        server.apply("one", json!({"metadata": {"labels": {"a": "1"}}}));
+        server.apply("other", json!({"metadata": {"labels": {"b": "2"}}}));
+        let entry = server.managers.iter_mut().find(|entry| entry.manager == older);
+        entry.unwrap().api_version = "autoscaling/v1".into();
+        server.apply("one", json!({"spec": {"maxReplicas": 3}}));
+        assert_eq!(server.value("/metadata/labels"), json!({"b": "2"}), "{older}");
+    }
+}
