@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use trireme_proto::api::meta::v1::OwnerReference;
 
 use crate::{
-    controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
+    controller::{Context, Controller, EventRecord, EventType, Outcome, Refusal, Write},
     limits::{OWNER_CIRCLE_OBJECTS, WRITES_PER_RECONCILE},
     object::{Object, ObjectKey},
     world::{Change, World},
@@ -119,6 +119,18 @@ impl Controller for GarbageCollector {
                 collect(world, key, &mut outcome);
             }
             None => collect(world, key, &mut outcome),
+        }
+        outcome
+    }
+
+    fn on_refusal(&self, world: &World, key: &ObjectKey, _refusal: &Refusal, _context: &Context) -> Outcome {
+        let mut outcome = Outcome::default();
+        // A dependent that cannot be deleted keeps its owner only if it blocks it.
+        if let Some(owner) = world.by_uid(&key.name)
+            && is_going(&**owner, FOREGROUND)
+            && awaited(world, &key.name, true).next().is_none()
+        {
+            outcome.writes.push(without_finalizer(&**owner, FOREGROUND));
         }
         outcome
     }
@@ -245,29 +257,30 @@ fn orphan(world: &World, owner: &dyn Object, outcome: &mut Outcome) {
     }
 }
 
-/// Deletes the dependents that block the owner, then removes the owner's finalizer. The other dependents are deleted
-/// afterwards.
+/// Deletes all dependents, and removes the owner's finalizer once none of them blocks it.
 fn delete_first(world: &World, owner: &dyn Object, outcome: &mut Outcome) {
     let uid = owner.metadata().uid.as_str();
-    let mut blocked = false;
-    for dependent in world.owned_by(uid) {
-        let blocks = dependent.metadata().owner_references.iter().any(|reference| {
-            reference.uid == uid
-                && reference.block_owner_deletion == Some(true)
-                && state_of(reference, &**dependent, world) == Owner::Waiting
-        });
-        if !blocks {
-            continue;
-        }
-        blocked = true;
+    for dependent in awaited(world, uid, true).chain(awaited(world, uid, false)) {
         if outcome.writes.len() >= WRITES_PER_RECONCILE {
-            break;
+            return;
         }
-        release_or_delete(world, &**dependent, outcome);
+        release_or_delete(world, dependent, outcome);
     }
-    if !blocked {
+    if awaited(world, uid, true).next().is_none() {
         outcome.writes.push(without_finalizer(owner, FOREGROUND));
     }
+}
+
+/// Returns the dependents of a waiting owner: those that block it, or the others.
+fn awaited<'a>(world: &'a World, uid: &'a str, blocking: bool) -> impl Iterator<Item = &'a dyn Object> {
+    let dependents = world.owned_by(uid).map(|dependent| -> &'a dyn Object { &**dependent });
+    dependents.filter(move |dependent| {
+        dependent.metadata().owner_references.iter().any(|reference| {
+            reference.uid == uid
+                && reference.block_owner_deletion.unwrap_or(false) == blocking
+                && state_of(reference, *dependent, world) == Owner::Waiting
+        })
+    })
 }
 
 /// True if the reference keeps an object in the namespace of `dependent` from being collected.

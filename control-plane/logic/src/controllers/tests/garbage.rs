@@ -309,3 +309,18 @@ fn the_work_for_a_dependent_is_queued_in_its_namespace() {
         assert_eq!(outcome.writes.len(), writes, "{namespace}");
     }
 }
+
+#[test]
+fn foreground_deletes_dependents_that_do_not_block() {
+    let mut harness = Harness::with(vec![Box::new(GarbageCollector)], 11);
+    let mut owner = config("owner", vec![]);
+    owner.metadata.as_mut().unwrap().finalizers = vec![FOREGROUND.into(), "example.com/wait".into()];
+    harness.create(owner);
+    let owner = reference("v1", "ConfigMap", "owner", &uid(&harness, "owner"));
+    harness.create(config("dependent", vec![owner]));
+    harness.delete::<ConfigMap>("default", "owner", None);
+    harness.settle();
+    assert_eq!(names(&harness), ["owner"]);
+    let owner = metadata_of(harness.get::<ConfigMap>("default", "owner"));
+    assert_eq!(owner.finalizers, ["example.com/wait"]);
+}
