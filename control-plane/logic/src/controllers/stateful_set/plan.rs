@@ -303,22 +303,21 @@ impl<'a> Plan<'a> {
         let available = self.pods.range(range.clone()).filter(|(_, pod)| self.is_available(pod));
         let mut unavailable = i64::from(replicas) - i64::try_from(available.count()).unwrap_or(i64::MAX);
         let updated = first.min(range.end)..range.end;
-        let outdated = self
-            .pods
-            .range(updated)
-            .rev()
-            .filter(|(ordinal, pod)| {
-                revision_of(pod) != self.revisions.name
-                    && !owners::is_terminating(**pod)
-                    && !self.deleted.contains_key(ordinal)
-            })
-            .map(|(ordinal, pod)| (*ordinal, *pod));
-        for (ordinal, pod) in outdated.collect::<Vec<_>>() {
-            // A pod that is unavailable already costs nothing.
-            let others = unavailable - i64::from(!self.is_available(pod));
-            if others < most && !self.is_full() {
+        let mut available_above = 0;
+        for (&ordinal, &pod) in self.pods.range(updated).rev() {
+            let is_outdated = revision_of(pod) != self.revisions.name && !owners::is_terminating(pod);
+            let is_available = self.is_available(pod);
+            // An unavailable pod waits only for those above it. Otherwise two of them would wait for each other.
+            let awaited = if is_available {
+                unavailable
+            } else {
+                range.end - 1 - ordinal - available_above
+            };
+            if is_outdated && awaited < most && !self.is_full() {
                 self.deleted.insert(ordinal, pod);
-                unavailable = others + 1;
+                unavailable += i64::from(is_available);
+            } else {
+                available_above += i64::from(is_available);
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::{
     controllers::{garbage_collector::GarbageCollector, revisions::POD_REVISION},
     facts::{conditions, owners, pods},
     kind::metadata_of,
-    limits::FAILED_MEMBER_SECONDS,
+    limits::{FAILED_MEMBER_SECONDS, FIRST_READINESS_SECONDS},
     testing::{
         harness::{FAILING, Harness, NEVER_READY},
         labels, mk_pod, mk_stateful_set, resources,
@@ -228,6 +228,18 @@ fn an_update_replaces_as_many_at_once_as_it_may() {
     change(&mut harness, |spec| set_image(spec, "hello:2"));
     assert!(images(&harness).iter().all(|(_, image)| image == "hello:2"));
     assert_eq!(harness.deleted["pods"], 5);
+}
+
+#[test]
+fn a_parallel_set_updates_pods_that_became_unready() {
+    for (image, deleted) in [("hello:2", 3), (NEVER_READY, 1)] {
+        let mut harness = cluster(21, 3, parallel);
+        harness.pass_seconds(FIRST_READINESS_SECONDS + 1);
+        set_ready(&mut harness, "web-0", false);
+        set_ready(&mut harness, "web-1", false);
+        change(&mut harness, |spec| set_image(spec, image));
+        assert_eq!(harness.deleted["pods"], deleted, "{image}");
+    }
 }
 
 #[test]
