@@ -8,9 +8,7 @@ mod count;
 use std::collections::BTreeSet;
 
 use trireme_proto::api::{
-    apps::v1::{Deployment, ReplicaSet, StatefulSet},
-    core::v1::{Pod, ReplicationController},
-    meta::v1::OwnerReference,
+    core::v1::Pod,
     policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus},
 };
 
@@ -19,7 +17,7 @@ use crate::{
     controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
     disruption::{covers, note_allowed, note_failure},
     facts::{owners, pods},
-    kind::{Kind, metadata_of},
+    kind::metadata_of,
     limits::EVENTS_PER_RECONCILE,
     object::ObjectKey,
     world::{Change, World},
@@ -50,11 +48,7 @@ impl Controller for DisruptionController {
             };
             keys.extend(budgets().filter(is_covered).map(owners::key_of));
         }
-        if scale_changed::<Deployment>(change)
-            || scale_changed::<ReplicaSet>(change)
-            || scale_changed::<StatefulSet>(change)
-            || scale_changed::<ReplicationController>(change)
-        {
+        if budgets().next().is_some() && scale_changed(change) {
             keys.extend(budgets().map(owners::key_of));
         }
     }
@@ -142,15 +136,13 @@ fn looks_same(old: &Pod, new: &Pod) -> bool {
 }
 
 /// True if the change affects the number of replicas that an owner of pods wants, or the owner of that owner.
-fn scale_changed<K: Kind>(change: &Change) -> bool {
-    fn facts<K: Kind>(object: &K) -> (&str, Option<&OwnerReference>, Option<i32>) {
-        let meta = metadata_of(object);
-        let wanted = Kind::scale(object).map(|scale| scale.spec_replicas);
-        (&meta.uid, owners::controller_of(meta), wanted)
-    }
-    change
-        .of::<K>()
-        .is_some_and(|(old, new)| old.map(facts) != new.map(facts))
+fn scale_changed(change: &Change) -> bool {
+    let [old, new] = [&change.old, &change.new].map(|object| {
+        let object = object.as_deref()?;
+        let meta = object.metadata();
+        Some((object.scale()?.spec_replicas, &meta.uid, owners::controller_of(meta)))
+    });
+    old != new
 }
 
 #[cfg(test)]
