@@ -167,7 +167,7 @@ async fn restore_between_two_writes(cluster: &Cluster, server: &str) -> Result<(
     ] {
         let refused = cluster.run(&[&restore[..], flags].concat()).await?;
         ensure!(refused.code == code && refused.stderr.contains(words), "{refused:?}");
-        ensure!(!target.exists() && !target.with_extension("restoring").exists());
+        ensure!(!target.exists());
     }
     for (flags, expected) in [(&["--at", between.as_str()][..], "b25l"), (&[][..], "dHdv")] {
         let command = [&restore[..], &["--recovery-key", key.as_str()], flags].concat();

@@ -32,7 +32,8 @@ use crate::{
 
 /// The replica's directory, in that of its server.
 pub(crate) const STORE_DIR: &str = "store";
-const IDENTITY_FILE: &str = "server.json";
+/// The file whose presence makes a directory that of a server.
+pub(super) const IDENTITY_FILE: &str = "server.json";
 const CERTIFICATE_FILE: &str = "server.crt";
 const KEY_FILE: &str = "server.key";
 /// Default address of a server's API.

@@ -16,7 +16,7 @@ use trireme_store::{
 };
 
 use super::{
-    directory::{STORE_DIR, ServerDirectory, ServerDirectoryError, ServerIdentity},
+    directory::{IDENTITY_FILE, STORE_DIR, ServerDirectory, ServerDirectoryError, ServerIdentity},
     restored_state::restore_state,
 };
 use crate::{
@@ -25,8 +25,11 @@ use crate::{
         ClusterKey, DATA_KEYS_PREFIX, RECOVERY_RECORD, RecoveryError, RecoveryKey, RecoveryRecord, SEALED_PREFIXES,
     },
     environment::Environment,
-    pki::{CertificateAuthority, PkiError},
+    pki::{CertificateAuthority, PkiError, files::create_private_directory},
 };
+
+/// Directory of an unfinished restore. It is inside the data directory, which can be a mount point.
+const UNFINISHED_DIR: &str = ".restoring";
 
 /// Parameters of a restore.
 #[derive(Debug, Clone)]
@@ -124,7 +127,7 @@ pub enum ForceNewClusterError {
     },
 }
 
-/// Restores a backup to a server of a new cluster. The data directory appears only when it is complete.
+/// Restores a backup to a server of a new cluster. The server's identity appears only when the rest is complete.
 ///
 /// # Errors
 /// [`ForceNewClusterError`] with the reason. Nothing is left behind.
@@ -137,7 +140,7 @@ pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster, R
         keys,
         new_authority,
     } = wish;
-    if fs::read_dir(&data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
+    if has_content(&data_dir) {
         return Err(ForceNewClusterError::NotEmpty { data_dir });
     }
     let cluster_id = environment.uid();
@@ -145,15 +148,17 @@ pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster, R
         Some(OldKeys::Lost) => SEALED_PREFIXES.map(KeyRange::prefix).to_vec(),
         Some(OldKeys::Recovery(_) | OldKeys::Directory(_)) | None => Vec::new(),
     };
-    let beside = beside(&data_dir);
-    remove(&beside)?;
+    let is_new = !data_dir.exists();
+    create_private_directory(&data_dir)?;
+    let unfinished = data_dir.join(UNFINISHED_DIR);
+    remove(&unfinished)?;
     let node = MemberNode {
         name: name.clone(),
         ..MemberNode::default()
     };
     let made = async {
-        let store_dir = beside.join(STORE_DIR);
-        let scratch = beside.join("fetched");
+        let store_dir = unfinished.join(STORE_DIR);
+        let scratch = unfinished.join("fetched");
         let (state, point) = restore_state(&from, keys.as_ref(), &store_dir, &scratch).await?;
         remove(&scratch)?;
         let restored = trireme_store::restore_aside(state, &cluster_id, node, removed).await;
@@ -178,13 +183,21 @@ pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster, R
             founder: false,
             joined_authority: None,
         };
-        ServerDirectory::make(beside.clone(), identity, (authority, cluster_key), &environment)?;
-        put_in_place(&beside, &data_dir)?;
+        ServerDirectory::make(unfinished.clone(), identity, (authority, cluster_key), &environment)?;
+        put_in_place(&unfinished, &data_dir).map_err(|source| ForceNewClusterError::Io {
+            doing: "make",
+            path: data_dir.clone(),
+            source,
+        })?;
         Ok((header, cluster, point))
     };
     let made = made.await;
     if made.is_err() {
-        remove(&beside)?;
+        remove(&unfinished)?;
+        if is_new {
+            // The first error is the one to report.
+            let _ = fs::remove_dir(&data_dir);
+        }
     }
     made
 }
@@ -278,11 +291,10 @@ pub async fn recover(data_dir: &Path) -> Result<(SurvivingReplica, RecoveredClus
     Ok((survivor, cluster))
 }
 
-/// Returns the temporary directory for an unfinished restore.
-fn beside(data_dir: &Path) -> PathBuf {
-    let mut name = data_dir.file_name().unwrap_or_default().to_owned();
-    name.push(".restoring");
-    data_dir.with_file_name(name)
+/// True if the directory contains more than a new file system or an interrupted restore leaves there.
+fn has_content(data_dir: &Path) -> bool {
+    let is_spare = |entry: fs::DirEntry| entry.file_name() == UNFINISHED_DIR || entry.file_name() == "lost+found";
+    fs::read_dir(data_dir).is_ok_and(|mut entries| !entries.all(|entry| entry.is_ok_and(is_spare)))
 }
 
 fn remove(path: &Path) -> Result<(), ForceNewClusterError> {
@@ -296,12 +308,33 @@ fn remove(path: &Path) -> Result<(), ForceNewClusterError> {
     }
 }
 
-fn put_in_place(beside: &Path, data_dir: &Path) -> Result<(), ForceNewClusterError> {
-    let failed = |source| ForceNewClusterError::Io {
-        doing: "make",
-        path: data_dir.to_owned(),
-        source,
-    };
-    // The rename replaces an empty directory.
-    files::rename_synced(beside, data_dir).map_err(failed)
+/// Moves the restored files into the data directory.
+fn put_in_place(unfinished: &Path, data_dir: &Path) -> io::Result<()> {
+    let mut entries = fs::read_dir(unfinished)?.collect::<io::Result<Vec<_>>>()?;
+    // The store is first: its move fails if a server has started here meanwhile.
+    entries.sort_by_key(|entry| (entry.file_name() == IDENTITY_FILE, entry.file_name() != STORE_DIR));
+    for entry in entries {
+        fs::rename(entry.path(), data_dir.join(entry.file_name()))?;
+        files::sync_directory(data_dir)?;
+    }
+    fs::remove_dir(unfinished)?;
+    files::sync_directory(&data_dir.join(".."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_file_system_takes_a_restore() {
+        let directory = tempfile::tempdir().unwrap();
+        let (data_dir, unfinished) = (directory.path(), directory.path().join(UNFINISHED_DIR));
+        fs::create_dir(data_dir.join("lost+found")).unwrap();
+        fs::create_dir_all(unfinished.join(STORE_DIR)).unwrap();
+        fs::write(unfinished.join(IDENTITY_FILE), "{}").unwrap();
+        assert!(!has_content(data_dir));
+        put_in_place(&unfinished, data_dir).unwrap();
+        assert!(has_content(data_dir) && !unfinished.exists());
+        assert!(data_dir.join(IDENTITY_FILE).exists() && data_dir.join(STORE_DIR).exists());
+    }
 }
