@@ -345,10 +345,12 @@ impl Reviewer<'_> {
         }
         let start = Instant::now();
         let answer = self.call(hook, is_mutating, shown).await;
+        // A webhook can refuse garbage collection, but a dead one does not block it.
+        let fails_open = hook.ignores_failures || (self.operation == Operation::Delete && self.permit.is_system());
         let outcome = match &answer {
             Ok(verdict) if verdict.is_allowed => CallOutcome::Allowed,
             Ok(_) => CallOutcome::Denied,
-            Err(_) if hook.ignores_failures => CallOutcome::FailedOpen,
+            Err(_) if fails_open => CallOutcome::FailedOpen,
             Err(_) => CallOutcome::FailedClosed,
         };
         self.client.observe(&Call {
@@ -362,7 +364,7 @@ impl Reviewer<'_> {
             Ok(verdict) => verdict,
             Err(why) => {
                 let why = format!("failed calling webhook {:?}: {why}", hook.name);
-                if !hook.ignores_failures {
+                if !fails_open {
                     return Err(ApiError::webhook_failed(why));
                 }
                 tracing::warn!(

@@ -55,13 +55,13 @@ async fn the_house_goes_on_with_a_dead_webhook() {
     let deleted = harness
         .registry
         .delete(
-            &system(),
+            &Permit::system(trireme_logic::controllers::garbage_collector::NAME, None),
             ops_of("", "secrets"),
             secret.key(),
             &DeleteOptions::default(),
         )
         .await;
-    assert!(deleted.expect("other loops than the garbage collector delete").gone);
+    assert!(deleted.expect("garbage is collected").gone);
 
     // Objects that the leader's loops make for users are subject to the users' rules.
     let error = harness.create(mk_pod("web")).await.expect_err("refused");
