@@ -210,6 +210,11 @@ async fn a_volume_can_be_a_block_device_or_live_with_its_pod() {
         let driver = start_driver(&config, &mut tasks);
         make_volume(&cluster, &driver, "Block").await;
         attach(&cluster);
+        let described: CsiDriver = decoded(&json!({
+            "metadata": {"name": DRIVER},
+            "spec": {"podInfoOnMount": true, "volumeLifecycleModes": ["Persistent", "Ephemeral"]},
+        }));
+        cluster.put_object(AssignedKind::CsiDriver, DRIVER, described.encode_to_vec());
         let agent = Agent::start(&config);
         let spec = json!({"volumes": [
             {"name": "disk", "persistentVolumeClaim": {"claimName": "data"}},

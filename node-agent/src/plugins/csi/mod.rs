@@ -236,6 +236,7 @@ impl CsiVolumes {
     }
 
     async fn mount_one(&self, order: &MountOrder<'_>, volume: &DriverVolume) -> Result<(), String> {
+        volume.check_mode(order.references)?;
         let driver = self.driver(&volume.driver)?;
         let _turn = self.turn(volume.name_on_node()).await;
         let uid = &order.identity.uid;

@@ -119,6 +119,18 @@ impl DriverVolume {
         name_on_node(&self.driver, &self.handle)
     }
 
+    /// Refuses an inline volume unless its driver allows those. The pod's author sets its attributes, which other drivers trust.
+    pub(super) fn check_mode(&self, references: &References) -> Result<(), String> {
+        let allows_inline = |spec: &CsiDriverSpec| spec.volume_lifecycle_modes.iter().any(|mode| mode == "Ephemeral");
+        if !self.is_ephemeral || driver_spec(references, &self.driver).is_some_and(allows_inline) {
+            return Ok(());
+        }
+        Err(format!(
+            "volume mode \"Ephemeral\" not supported by driver {}: no CSIDriver lists it in volumeLifecycleModes; use a claim",
+            self.driver
+        ))
+    }
+
     /// Returns true if the volume must be attached to the node before it can be mounted.
     pub(crate) fn must_be_attached(&self, references: &References) -> bool {
         let required = driver_spec(references, &self.driver).and_then(|spec| spec.attach_required);
@@ -406,6 +418,20 @@ mod tests {
                 let capability = volume(mode).capability(is_exact, None);
                 assert_eq!(capability.access_mode.unwrap().mode(), expected, "{mode}");
             }
+        }
+    }
+
+    #[test]
+    fn an_inline_volume_needs_a_driver_that_allows_it() {
+        let (pod, identity) = pod();
+        let volumes = of_pod(&pod, &identity, &references(&json!({})));
+        for (known, expected) in [
+            (References::default(), false),
+            (references(&json!({"volumeLifecycleModes": ["Persistent"]})), false),
+            (references(&json!({"volumeLifecycleModes": ["Ephemeral"]})), true),
+        ] {
+            volumes[0].check_mode(&known).unwrap();
+            assert_eq!(volumes[1].check_mode(&known).is_ok(), expected);
         }
     }
 }
