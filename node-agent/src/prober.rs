@@ -94,7 +94,11 @@ fn expanded(container: &Container, command: &[String]) -> Result<Vec<String>, Co
     let known: BTreeMap<String, String> = variables
         .map(|variable| (variable.name.clone(), variable.value.clone()))
         .collect();
-    expand_all(command, &known, &mut Budget::of_words())
+    // The agent keeps the command while the probe waits and runs, outside the pod's limit.
+    let written_bytes: usize = command.iter().chain(known.values()).map(String::len).sum();
+    let mut budget = Budget::new("the words", written_bytes + limits::PROBE_GROWTH_MAX_BYTES);
+    expand_all(command, &known, &mut budget)
+        .map_err(|_| ConfigProblem("the expanded command is too large; let a shell expand its variables".to_owned()))
 }
 
 /// Runs the command of a probe. While the runtime restarts, it runs none, and containers must not end for that.

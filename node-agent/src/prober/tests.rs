@@ -357,3 +357,15 @@ fn a_command_can_name_variables() {
     let command = ["--port=$(PORT)", "$(pidof web)"].map(str::to_owned);
     assert_eq!(expanded(&container, &command).unwrap(), ["--port=80", "$(pidof web)"]);
 }
+
+#[test]
+fn a_command_cannot_multiply_a_large_variable() {
+    let mut container = Container::default();
+    container.env.push(trireme_proto::api::core::v1::EnvVar {
+        name: "A".to_owned(),
+        value: "a".repeat(2 * limits::PROBE_GROWTH_MAX_BYTES),
+        ..Default::default()
+    });
+    expanded(&container, &["$(A)".to_owned()]).unwrap();
+    expanded(&container, &["$(A)$(A)".to_owned()]).unwrap_err();
+}
