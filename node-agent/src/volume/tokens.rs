@@ -93,7 +93,7 @@ impl Tokens {
                     Err(error) => known
                         .filter(|known| now < known.expires_at)
                         .map(|known| known.token)
-                        .or_else(|| open_shared(&volumes?.join(file)).and_then(std::io::read_to_string).ok())
+                        .or_else(|| self.adopt(&identity.uid, &wanted, &volumes?.join(file)))
                         .ok_or_else(|| format!("cannot get a token for the pod's service account: {error}"))?,
                 },
             };
@@ -135,10 +135,25 @@ impl Tokens {
             renew_at: renewal_of(now, answer.expires_at_seconds),
             expires_at: answer.expires_at_seconds,
         };
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let of_pod = known.entry(identity.uid.clone()).or_default();
-        of_pod.insert(wanted.clone(), issued.clone());
+        self.remember(&identity.uid, wanted, issued.clone());
         Ok(issued)
+    }
+
+    /// Returns the token in a file. Its age is unknown, so it is due.
+    fn adopt(&self, uid: &str, wanted: &Wanted, file: &Path) -> Option<String> {
+        let token = open_shared(file).and_then(std::io::read_to_string).ok()?;
+        let issued = Issued {
+            token: token.clone(),
+            renew_at: 0,
+            expires_at: 0,
+        };
+        self.remember(uid, wanted, issued);
+        Some(token)
+    }
+
+    fn remember(&self, uid: &str, wanted: &Wanted, issued: Issued) {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known.entry(uid.to_owned()).or_default().insert(wanted.clone(), issued);
     }
 
     fn known(&self, uid: &str, wanted: &Wanted) -> Option<Issued> {
@@ -214,5 +229,13 @@ mod tests {
         }
         let error = tokens.of_pod(&identity, &pod, None).await.unwrap_err();
         assert_eq!(error, "a pod can have at most 128 different tokens");
+    }
+
+    #[test]
+    fn the_token_of_an_earlier_agent_is_due() {
+        let (tokens, file) = (Tokens::new(None), tempfile::NamedTempFile::new().unwrap());
+        std::fs::write(file.path(), "old").unwrap();
+        assert_eq!(tokens.adopt("u", &Wanted::default(), file.path()).unwrap(), "old");
+        assert_eq!(tokens.due(), ["u"]);
     }
 }
