@@ -262,6 +262,8 @@ pub(crate) const LOG_ROTATION_SETTLE_PERIOD: Duration = Duration::from_millis(10
 pub(crate) const LOG_FRAME_MAX_BYTES: usize = 64 * 1024;
 /// Maximum number of logs that are sent at the same time. It lets users follow all containers of a full node.
 pub(crate) const LOG_STREAMS_MAX: usize = 256;
+/// Maximum number of logs with an inotify instance; others are polled. By default, all of root's programs share 128 instances.
+pub(crate) const LOG_WATCHES_MAX: usize = 16;
 
 /// Maximum number of streams into pods at the same time: commands, attached containers and forwarded connections.
 pub(crate) const STREAMS_MAX: usize = 1_024;

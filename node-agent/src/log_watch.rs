@@ -6,24 +6,30 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use tokio::io::unix::AsyncFd;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Bytes of notes that are read at once. Their content does not matter.
 const NOTES_BYTES: usize = 4096;
+
+static WATCHES: Semaphore = Semaphore::const_new(limits::LOG_WATCHES_MAX);
 
 /// Watch over the directory of a log file.
 #[derive(Debug)]
 pub(crate) struct LogWatch {
     /// Notes of the kernel; `None` if it gives none, because a user can have only some watches.
     notes: Option<AsyncFd<OwnedFd>>,
+    _permit: Option<SemaphorePermit<'static>>,
 }
 
 impl LogWatch {
     /// Watches the directory, and so also the files that take the place of this one.
     pub(crate) fn of(path: &Path) -> Self {
-        let notes = path.parent().map(watch).transpose();
+        let permit = WATCHES.try_acquire().ok();
+        let notes = path.parent().filter(|_| permit.is_some()).map(watch).transpose();
         let notes = notes.inspect_err(|error| tracing::debug!(%error, "a followed log is read periodically"));
         Self {
             notes: notes.ok().flatten(),
+            _permit: permit,
         }
     }
 
