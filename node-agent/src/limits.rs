@@ -73,6 +73,8 @@ pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(86_400);
 pub(crate) const COMMAND_OUTPUT_MAX_BYTES: usize = 10 * 1024;
 /// Maximum number of commands of one namespace whose output the runtime buffers at the same time. Each can take 32 MiB there.
 pub(crate) const BUFFERED_COMMANDS_PER_NAMESPACE_MAX: usize = 8;
+/// Maximum number of a namespace's verbose container statuses that are read at once. Each repeats all variables twice, as JSON.
+pub(crate) const VERBOSE_STATUSES_PER_NAMESPACE_MAX: usize = 2;
 /// Time after which such a command counts as stuck.
 pub(crate) const COMMAND_STUCK_DELAY: Duration = Duration::from_secs(30);
 /// Period in which a waiting command looks for stuck ones.

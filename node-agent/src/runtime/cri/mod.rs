@@ -78,6 +78,8 @@ pub struct CriRuntime {
     buffered: Slots,
     /// Slots for attaches, with a runtime that does not free them.
     attached: Slots,
+    /// Slots for verbose statuses of containers.
+    described: Slots,
     user_files: Arc<UserFiles>,
     /// `None` for a runtime that the agent has not started: its layers can belong to other programs.
     own: Option<OwnContainerd>,
@@ -142,6 +144,7 @@ impl CriRuntime {
             commands: Commands::default(),
             buffered: Slots::new(limits::BUFFERED_COMMANDS_PER_NAMESPACE_MAX),
             attached: Slots::new(limits::ATTACHES_PER_NAMESPACE_MAX),
+            described: Slots::new(limits::VERBOSE_STATUSES_PER_NAMESPACE_MAX),
             user_files: UserFiles::new(socket.to_owned(), checks),
             own: None,
         }
@@ -426,6 +429,13 @@ impl CriRuntime {
             verbose: true,
         };
         let mut runtime = self.runtime.clone();
+        let namespace = self.namespace_of(container_id);
+        // The wait has its own limit: the runtime goes on with a call that is given up.
+        let slot = tokio::time::timeout(limits::DETAILS_CALL_TIMEOUT, self.described.wait(&namespace)).await;
+        let _slot = slot.map_err(|_| RuntimeError::TimedOut {
+            operation: "reading a container",
+            message: "too many requests of its namespace are waiting; try again".to_owned(),
+        })?;
         let asked = runtime.container_status(request);
         let answer = call_within("reading a container", limits::DETAILS_CALL_TIMEOUT, asked).await?;
         Ok(answer.info)
