@@ -426,7 +426,13 @@ impl OperationContext {
     }
 
     async fn prepare_volumes(&self, order: Order, permit: Permit) -> Result<(), OrderFailure> {
-        self.mount_volumes(&order, permit).await?;
+        let mounted = self.mount_volumes(&order, permit).await;
+        // Tokens must be renewed while a storage driver fails.
+        let written = self.write_volumes(order).await;
+        mounted.and(written)
+    }
+
+    async fn write_volumes(&self, order: Order) -> Result<(), OrderFailure> {
         let _permit = self
             .permits
             .for_operation(&order.identity.namespace, Some(&Operation::PrepareVolumes))
