@@ -11,6 +11,7 @@ use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use percent_encoding::percent_decode_str;
 use regex::Regex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixListener;
@@ -21,6 +22,9 @@ use crate::http::{Body, body};
 use crate::output::say;
 use crate::relay::{Relay, listen};
 use crate::session::Session;
+
+/// Beginning of the paths of gRPC calls. They name their object in the body, where no filter sees it.
+const CALLS_PREFIX: &str = "/trireme.";
 
 /// Flags of `proxy`.
 #[derive(Debug, Args)]
@@ -166,9 +170,13 @@ impl ProxyArgs {
             .rsplit_once(':')
             .filter(|(_, port)| port.bytes().all(|b| b.is_ascii_digit()));
         let host = has_port.map_or(host, |(host, _)| host);
+        // The server decodes the path, and gets it without the prefix.
+        let path: &str = &percent_decode_str(path).decode_utf8_lossy();
+        let is_rejected = |path: &str| path.starts_with(CALLS_PREFIX) || matches(&self.reject_paths, path);
         matches(&self.accept_hosts, host)
             && matches(&self.accept_paths, path)
-            && !matches(&self.reject_paths, path)
+            && !is_rejected(path)
+            && self.api_path(path).is_none_or(|path| !is_rejected(&path))
             && !matches(&self.reject_methods, method)
     }
 
@@ -241,9 +249,18 @@ mod tests {
             ("GET", "/api/v1/pods", "evil.example:8001", false),
             ("GET", "/api/v1/pods", "", false),
             ("POST", "/api/v1/namespaces/a/pods/b/exec", "localhost", false),
+            ("GET", "/api/v1/namespaces/a/pods/b/%65xec", "localhost", false),
+            ("POST", "/trireme.v1.Resources/OpenStream", "localhost", false),
         ] {
             assert_eq!(args.accepts(method, path, host), expected, "{host} {path}");
         }
+    }
+
+    #[test]
+    fn a_prefix_hides_no_path_from_the_filters() {
+        let args = args(&["--api-prefix", "/k8s/"]);
+        assert!(args.accepts("GET", "/k8s/api/v1/namespaces/a/pods/b", "localhost"));
+        assert!(!args.accepts("GET", "/k8s/api/v1/namespaces/a/pods/b/exec", "localhost"));
     }
 
     #[test]
