@@ -387,7 +387,7 @@ pub const CLOSED_LEVEL_RETRY: Duration = Duration::from_secs(1);
 /// Records that wait for the audit file, in bytes. Further ones are dropped.
 pub const AUDIT_BUFFER_BYTES: usize = 8 << 20;
 
-/// Audit records of failed requests without valid credentials that a server writes at once, in bytes. Further ones are dropped.
+/// Audit records of requests without valid credentials that a server writes at once, in bytes. Further ones are dropped.
 pub const AUDIT_STRANGERS_BURST_BYTES: usize = 1 << 20;
 
 /// Such records that it writes in the long run, in bytes per second. They need six days to fill all audit files.

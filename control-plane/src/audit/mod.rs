@@ -115,7 +115,7 @@ impl AuditLog {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let before = waiting.lines.len();
         served.write_line(rule, &mut waiting.lines);
-        let is_allowed = !served.is_failure_of_stranger() || {
+        let is_allowed = !served.is_of_stranger() || {
             let mut strangers = self.strangers.lock().unwrap_or_else(PoisonError::into_inner);
             strangers.take(waiting.lines.len() - before, served.now.as_second())
         };

@@ -18,6 +18,9 @@ use crate::{
 /// HTTP codes of refused requests.
 const REFUSALS: [u16; 2] = [401, 403];
 
+/// Call whose credentials are in its body.
+pub(super) const JOIN: &str = "/trireme.v1.Cluster/Join";
+
 /// User of a request whose credentials are invalid.
 static NOBODY: LazyLock<UserInfo> = LazyLock::new(UserInfo::default);
 
@@ -55,10 +58,11 @@ impl Served<'_> {
         rule.filter(|rule| rule.records(self.stage))
     }
 
-    /// Returns true if the request failed, and its caller has no valid credentials.
-    pub(super) fn is_failure_of_stranger(&self) -> bool {
+    /// Returns true if the caller has no valid credentials, and has neither joined nor used a resource.
+    pub(super) fn is_of_stranger(&self) -> bool {
         let is_anonymous = |user: &UserInfo| user.groups.iter().any(|group| group == "system:unauthenticated");
-        self.code >= 300 && self.notes.user().is_none_or(|user| is_anonymous(user))
+        let got_access = self.code < 300 && (self.notes.access().is_some() || self.uri.path() == JOIN);
+        !got_access && self.notes.user().is_none_or(|user| is_anonymous(user))
     }
 
     fn target(&self) -> Target<'_> {

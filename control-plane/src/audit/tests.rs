@@ -85,7 +85,7 @@ async fn files_are_limited_in_number_and_size() {
 async fn without_room_records_are_dropped_and_counted() {
     let directory = tempfile::tempdir().expect("a directory");
     let log = log(directory.path());
-    let path = format!("/{}", "x".repeat(2 * AUDIT_TEXT_MAX_BYTES));
+    let path = format!("{}?{}", served::JOIN, "x".repeat(2 * AUDIT_TEXT_MAX_BYTES));
     record(&log, &path, 200);
     let [recorded] = &paths(&log, AuditFilter::default(), 10).await.0[..] else {
         panic!("one record")
@@ -115,9 +115,14 @@ async fn strangers_cannot_push_other_records_out() {
     for _ in 0..2 * AUDIT_STRANGERS_BURST_BYTES / AUDIT_TEXT_MAX_BYTES {
         record(&log, &path, 401);
     }
-    assert!(log.dropped() > 0);
-    record(&log, "/joined", 200);
-    assert_eq!(paths(&log, AuditFilter::default(), 1).await.0, ["/joined"]);
+    let dropped = log.dropped();
+    assert!(dropped > 0);
+    for _ in 0..100 {
+        record(&log, &path, 200);
+    }
+    assert!(log.dropped() > dropped, "public paths count, too");
+    record(&log, served::JOIN, 200);
+    assert_eq!(paths(&log, AuditFilter::default(), 1).await.0, [served::JOIN]);
 
     let mut allowance = Allowance::default();
     assert!(allowance.take(AUDIT_STRANGERS_BURST_BYTES, 10));
