@@ -195,7 +195,10 @@ impl<'a> Remote<'a> {
         let unpacked = unpacking.await?;
         checked(ended?)?;
         for link in unpacked.context("cannot write the files")? {
-            warn(format!("skipping symbolic link {}", link.display()));
+            warn(format!(
+                "skipping {}, which is a link or a special file",
+                link.display()
+            ));
         }
         Ok(())
     }
@@ -318,6 +321,16 @@ fn normal(path: &Path) -> PathBuf {
     normal
 }
 
+/// Returns the rest of an archive's path after `prefix`. Refuses a path that leads elsewhere.
+fn part_below<'p>(path: &'p Path, prefix: &Path) -> io::Result<&'p Path> {
+    let is_plain = |part: Component<'_>| matches!(part, Component::Normal(_) | Component::CurDir);
+    let below = path.strip_prefix(".").unwrap_or(path).strip_prefix(prefix).ok();
+    below.filter(|below| below.components().all(is_plain)).ok_or_else(|| {
+        let message = format!("the archive has {}, which was not asked for", path.display());
+        io::Error::new(io::ErrorKind::InvalidData, message)
+    })
+}
+
 /// Unpacks what an archive has below `prefix` to `target`. Returns the symbolic links, which are skipped: they could lead
 /// later files of the archive to other places of this machine.
 fn unpack(archive: impl Read, prefix: &Path, target: &Path) -> io::Result<Vec<PathBuf>> {
@@ -326,15 +339,7 @@ fn unpack(archive: impl Read, prefix: &Path, target: &Path) -> io::Result<Vec<Pa
     for entry in archive.entries()? {
         let mut entry = entry?;
         let path = entry.path()?.into_owned();
-        let is_plain = |part: Component<'_>| matches!(part, Component::Normal(_) | Component::CurDir);
-        let below = path
-            .strip_prefix(prefix)
-            .ok()
-            .filter(|below| below.components().all(is_plain));
-        let Some(below) = below else {
-            let message = format!("the archive has {}, which was not asked for", path.display());
-            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
-        };
+        let below = part_below(&path, prefix)?;
         let kind = entry.header().entry_type();
         let mut place = target.to_owned();
         place.extend(&normal(below));
@@ -420,6 +425,12 @@ mod tests {
         pack(&source.join("below/run"), Path::new("bin/run"), false, &mut archive).unwrap();
         unpack(archive.as_slice(), Path::new("bin/run"), &target).unwrap();
         assert!(target.join("run").is_file());
+    }
+
+    #[test]
+    fn a_path_can_begin_with_a_dot() {
+        let below = part_below(Path::new("./logs/a"), &normal(Path::new("./logs"))).unwrap();
+        assert_eq!(below, Path::new("a"));
     }
 
     #[test]
