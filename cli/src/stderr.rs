@@ -9,9 +9,26 @@ macro_rules! tell_part {
     }};
 }
 
-/// Writes a line to standard error, if that is possible.
+/// Writes a line to standard error, if that is possible. It can quote a tenant's text.
 macro_rules! tell {
     ($($text:tt)+) => {
-        tell_part!("{}\n", format_args!($($text)+))
+        tell_part!("{}\n", $crate::stderr::printable(format_args!($($text)+)))
     };
+}
+
+/// Removes the control characters that a terminal would interpret. Lines and tabs stay.
+pub(crate) fn printable(message: std::fmt::Arguments<'_>) -> String {
+    let mut text = message.to_string();
+    text.retain(|c| !c.is_control() || matches!(c, '\n' | '\t'));
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_cannot_control_the_terminal() {
+        assert_eq!(printable(format_args!("a\u{1b}[2J\u{9b}\r\n\tb")), "a[2J\n\tb");
+    }
 }
