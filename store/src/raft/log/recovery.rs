@@ -69,6 +69,10 @@ pub(super) fn recover(disk: &dyn Disk, tail_bytes: usize) -> Result<Recovered, R
     for (at, number) in numbers.iter().copied().enumerate() {
         let newest = at + 1 == numbers.len();
         let file = open(disk, number)?;
+        if newest {
+            // A process that was killed before its sync has left a batch in the kernel's cache. It counts as durable from now on.
+            file.sync().map_err(failed("sync the newest segment"))?;
+        }
         let stop = replay.segment(number, &file, at == 0, newest)?;
         if stop == 0 {
             // The file was created just before the crash. It is empty, and the segment before it has the end of the

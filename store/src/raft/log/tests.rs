@@ -427,3 +427,15 @@ async fn a_failed_sync_ends_the_process_and_acknowledges_nothing() {
     assert!(said.contains("syncing the Raft log failed: "), "{said}");
     assert!(!said.contains("acknowledged"), "{said}");
 }
+
+#[test]
+fn a_batch_that_recovery_accepts_survives_a_loss_of_power() {
+    let disk = SimDisk::new();
+    let end = recover(&*disk, 0).expect("an empty log").end;
+    let mut batch = Vec::new();
+    frame::write(&mut batch, end.segment, 2, &frame::Content::Mark);
+    frame::end_batch(&mut batch, 0);
+    end.file.write_at(&batch, end.offset).expect("written");
+    assert_eq!(recover(&*disk, 0).expect("after a kill").state.batch, 2);
+    assert_eq!(recover(&*disk.copy(), 0).expect("after a loss of power").state.batch, 2);
+}
