@@ -135,7 +135,7 @@ fn note_sent(permit: &RequestPermit, body: &Bytes, encoding: Encoding) {
 fn note_returned(permit: &RequestPermit, stored: &Stored) {
     permit.identity().note(|notes| {
         notes.set_name(&stored.key().name);
-        notes.set_returned(|| stored.object().ok()?.to_json_value().ok());
+        notes.set_returned(|| stored.peek().ok()?.to_json_value().ok());
     });
 }
 
@@ -360,6 +360,6 @@ pub(crate) async fn delete(
 /// Returns an object's metadata as an object of its own.
 pub(crate) fn metadata_of(stored: &Stored) -> Result<PartialObjectMetadata, ApiError> {
     Ok(PartialObjectMetadata {
-        metadata: Some(stored.object()?.metadata().clone()),
+        metadata: Some(stored.metadata()?),
     })
 }

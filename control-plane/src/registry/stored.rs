@@ -10,7 +10,11 @@ use trireme_logic::{
     kinds::{self, custom::custom_kind},
     object::{KindOps, Object, ObjectKey},
 };
-use trireme_proto::{json::transcode, parts};
+use trireme_proto::{
+    api::meta::v1::{ObjectMeta, PartialObjectMetadata},
+    json::transcode,
+    parts,
+};
 use trireme_store::kv::{KeyValue, Revision};
 
 use crate::{
@@ -184,6 +188,27 @@ impl Stored {
         Ok(self.object.get_or_init(|| object))
     }
 
+    /// Like [`object`](Self::object), but keeps nothing decoded: what waits for a client counts only with its stored size.
+    pub(crate) fn peek(&self) -> Result<Arc<dyn Object>, ApiError> {
+        match self.object.get() {
+            Some(object) => Ok(Arc::clone(object)),
+            None => self.decode().map(Arc::from),
+        }
+    }
+
+    /// Decodes only the metadata.
+    pub(crate) fn metadata(&self) -> Result<ObjectMeta, ApiError> {
+        if let Some(object) = self.object.get() {
+            return Ok(object.metadata().clone());
+        }
+        let partial = <PartialObjectMetadata as prost::Message>::decode(self.readable()?.clone());
+        let partial = partial.map_err(|error| self.undecodable(&error))?;
+        Ok(ObjectMeta {
+            resource_version: revision_text(self.revision),
+            ..partial.metadata.unwrap_or_default()
+        })
+    }
+
     /// Returns the object if it is of another version than the one in which it is shown, because only a webhook converts it.
     ///
     /// # Errors
@@ -223,7 +248,7 @@ impl Stored {
         if self.is_shown_as_stored() {
             Ok(with_revision(self.readable()?, self.revision))
         } else {
-            Ok(self.ops.protobuf_of(&**self.object()?))
+            Ok(self.ops.protobuf_of(&*self.peek()?))
         }
     }
 
@@ -269,7 +294,7 @@ impl Stored {
             None => {
                 let json = self
                     .ops
-                    .json_of(&**self.object()?)
+                    .json_of(&*self.peek()?)
                     .map_err(|error| self.undecodable(&error))?;
                 // As in Kubernetes, custom objects have their type in lists too.
                 text.extend(if has_type || self.kind().is_custom() {
@@ -410,6 +435,9 @@ mod tests {
             assert_eq!(read, expected);
             let shown = stored.to_json().expect("stored so");
             assert_eq!(shown, trireme_proto::json::encode(&expected).expect("JSON"));
+            assert_eq!(stored.metadata().ok(), expected.metadata);
+            assert_eq!(stored.peek().expect("decoded").downcast_ref::<Pod>(), Some(&expected));
+            assert!(stored.object.get().is_none());
             let decoded = stored.object().expect("decoded");
             assert_eq!(decoded.downcast_ref::<Pod>(), Some(&expected));
         }

@@ -80,7 +80,7 @@ impl<'a> From<&'a Outcome> for Shown<'a> {
     }
 }
 
-impl<'a> Shown<'a> {
+impl Shown<'_> {
     fn api_version(self) -> String {
         match self {
             Self::Object(stored) => kinds::api_version(stored.kind()),
@@ -95,12 +95,12 @@ impl<'a> Shown<'a> {
         }
     }
 
-    fn metadata(self) -> Result<&'a ObjectMeta, ApiError> {
+    fn metadata(self) -> Result<ObjectMeta, ApiError> {
         match self {
-            Self::Object(stored) => Ok(stored.object()?.metadata()),
+            Self::Object(stored) => stored.metadata(),
             Self::Scale(scale) => scale
                 .metadata
-                .as_ref()
+                .clone()
                 .ok_or_else(|| ApiError::internal("a scale has no metadata")),
         }
     }
@@ -115,7 +115,7 @@ impl<'a> Shown<'a> {
     fn cells(self, now: Time) -> Result<Vec<Value>, ApiError> {
         match self {
             Self::Object(stored) => {
-                let object = stored.object()?;
+                let object = stored.peek()?;
                 let (info, name) = (stored.kind(), object.metadata().name.as_str());
                 Ok(table::cells(info.columns, name, object.cells(now)))
             }
@@ -192,7 +192,7 @@ impl Form {
         match self.accepted.shape {
             Shape::Object | Shape::Table { .. } => shown.protobuf(),
             Shape::Metadata { .. } => {
-                let metadata = Some(shown.metadata()?.clone());
+                let metadata = Some(shown.metadata()?);
                 Ok(PartialObjectMetadata { metadata }.encode_to_vec().into())
             }
         }
@@ -237,7 +237,7 @@ pub(super) fn meta_version(version: &str) -> String {
 }
 
 fn partial(shown: Shown<'_>, version: &str) -> Result<Vec<u8>, ApiError> {
-    let metadata = serde_json::to_vec(shown.metadata()?).map_err(no_json)?;
+    let metadata = serde_json::to_vec(&shown.metadata()?).map_err(no_json)?;
     let head = format!("{{\"kind\":\"{PARTIAL}\",\"apiVersion\":\"meta.k8s.io/{version}\",\"metadata\":");
     Ok([head.as_bytes(), &metadata, b"}"].concat())
 }

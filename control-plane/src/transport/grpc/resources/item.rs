@@ -95,7 +95,7 @@ impl ItemFormat {
 
     fn with_object(&self, stored: &Stored, object: Bytes) -> Result<Item, ApiError> {
         let cells = if self.is_table() {
-            stored.object()?.cells(self.environment.now())
+            stored.peek()?.cells(self.environment.now())
         } else {
             Vec::new()
         };
