@@ -433,6 +433,9 @@ pub const WEBHOOK_RESPONSE_MAX_BYTES: usize = 2 * REQUEST_MAX_BYTES;
 pub const CONVERSION_REQUEST_BYTES: usize = 1 << 20;
 const _: () = assert!(CONVERSION_REQUEST_BYTES + OBJECT_MAX_BYTES < WEBHOOK_RESPONSE_MAX_BYTES / 2);
 
+/// Estimated memory of parsed objects after which a request for conversion gets no further one, in bytes.
+pub const CONVERSION_PARSED_BYTES: usize = 16 << 20;
+
 /// Time limit for a webhook that converts objects, in seconds.
 pub const CONVERSION_TIMEOUT_SECONDS: u64 = 30;
 

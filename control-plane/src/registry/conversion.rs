@@ -4,11 +4,10 @@
 //! leader, and deletions, leave an object in the version in which it is stored. So a webhook that does not answer stops neither
 //! garbage collection nor the deletion of namespaces.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use tokio::time::Instant;
 use trireme_logic::{
+    json,
     kind::KindInfo,
     kinds::{
         self,
@@ -24,7 +23,7 @@ use trireme_proto::api::{
 
 use super::{Registry, Stored, stored::encode};
 use crate::{
-    limits::{CONVERSION_REQUEST_BYTES, CONVERSION_TIMEOUT_SECONDS},
+    limits::{CONVERSION_PARSED_BYTES, CONVERSION_REQUEST_BYTES, CONVERSION_TIMEOUT_SECONDS},
     status::ApiError,
     webhooks::Conversion,
 };
@@ -63,7 +62,7 @@ impl Registry {
         let originals: Vec<&dyn Object> = others.iter().map(|(_, object)| &**object).collect();
         let converted = self.converted(kind, &originals).await?;
         for ((stored, _), object) in others.iter().zip(converted) {
-            stored.set_object(Arc::from(object));
+            stored.set_converted(&*object);
         }
         Ok(())
     }
@@ -111,18 +110,22 @@ impl Registry {
     ) -> Result<Vec<Box<dyn Object>>, ApiError> {
         let mut converted = Vec::with_capacity(objects.len());
         let mut texts: Vec<Vec<u8>> = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, mut overhead_bytes) = (0, 0);
         for (index, object) in objects.iter().enumerate() {
             let text = object
                 .to_json()
                 .map_err(|error| failed(*object, &format!("failed: {error}")))?;
             bytes += text.len();
+            overhead_bytes += json::overhead_bytes(&text);
             texts.push(text);
-            if bytes >= CONVERSION_REQUEST_BYTES || index + 1 == objects.len() {
+            if bytes >= CONVERSION_REQUEST_BYTES
+                || overhead_bytes >= CONVERSION_PARSED_BYTES
+                || index + 1 == objects.len()
+            {
                 let originals = &objects[converted.len()..=index];
                 converted.extend(self.ask_converter(kind, originals, &texts).await?);
                 texts.clear();
-                bytes = 0;
+                (bytes, overhead_bytes) = (0, 0);
             }
         }
         Ok(converted)

@@ -423,12 +423,12 @@ impl Progress {
         if self.revision == 0 {
             self.revision = answer.revision;
         }
-        // A selector decodes the objects, but they count with their stored size. Only a webhook's conversion must be kept.
-        let keeps_decoded = selection.is_everything() || has_converter(self.ops.info());
-        for (stored, bytes) in found {
+        for (mut stored, bytes) in found {
             if selection.matches(&stored)? {
+                // A selector decodes the object, but it counts with its stored size.
+                stored.drop_decoded();
                 self.bytes += bytes;
-                self.items.push(if keeps_decoded { stored } else { stored.undecoded() });
+                self.items.push(stored);
             }
         }
         let last = answer.kvs.last().filter(|_| answer.more);

@@ -41,6 +41,8 @@ pub struct Stored {
     key: ObjectKey,
     value: Bytes,
     revision: Revision,
+    /// Encoding of the object after a webhook's conversion.
+    converted: OnceLock<Bytes>,
     object: OnceLock<Arc<dyn Object>>,
 }
 
@@ -59,6 +61,7 @@ impl Stored {
             key,
             value,
             revision,
+            converted: OnceLock::new(),
             object: OnceLock::new(),
         }
     }
@@ -142,10 +145,10 @@ impl Stored {
         &self.value
     }
 
-    /// Returns the stored bytes, or an error if they are still encrypted because they could not be decrypted.
+    /// Returns the converted or else the stored bytes, or an error if they could not be decrypted.
     fn readable(&self) -> Result<&Bytes, ApiError> {
         match key_id_of(&self.value) {
-            None => Ok(&self.value),
+            None => Ok(self.converted.get().unwrap_or(&self.value)),
             Some(key) => Err(ApiError::internal(format!(
                 "{} \"{}\" cannot be decrypted: its value is damaged, or its encryption key {key} is missing",
                 self.kind().plural,
@@ -216,7 +219,6 @@ impl Stored {
     pub(super) fn in_other_version(&self) -> Result<Option<Box<dyn Object>>, ApiError> {
         let object = self.decode()?;
         if kinds::is_same(object.info(), self.ops.info()) {
-            self.set_object(Arc::from(object));
             return Ok(None);
         }
         Ok(Some(object))
@@ -227,9 +229,14 @@ impl Stored {
         custom_kind(self.kind()).is_some_and(|kind| kind.is_outdated(self.value.clone()))
     }
 
-    /// Sets the decoded object, if there is none.
-    pub(super) fn set_object(&self, object: Arc<dyn Object>) {
-        let _ = self.object.set(object);
+    /// Sets the result of a webhook's conversion, if there is none.
+    pub(super) fn set_converted(&self, object: &dyn Object) {
+        let _ = self.converted.set(object.to_protobuf());
+    }
+
+    /// Drops the decoded object, but keeps a conversion.
+    pub(super) fn drop_decoded(&mut self) {
+        self.object = OnceLock::new();
     }
 
     /// Returns the same object, which nothing has looked at.

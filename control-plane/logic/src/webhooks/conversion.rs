@@ -150,7 +150,9 @@ fn accepted(original: &dyn Object, kind: &CustomKind, mut returned: Value) -> Re
     let metadata = merged(original.metadata(), metadata)?;
     let mut object = kind.from_json_value(returned).map_err(|error| error.to_string())?;
     *object.metadata_mut() = metadata;
-    Ok(object)
+    // This leaves the body as text, which can be a hundred times smaller.
+    kind.from_protobuf(object.to_protobuf())
+        .map_err(|error| error.to_string())
 }
 
 /// Returns the original metadata with the labels and annotations that a webhook returned.
