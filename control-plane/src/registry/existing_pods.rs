@@ -14,7 +14,7 @@ impl Registry {
             return vec!["failed to list pods while checking new PodSecurity enforce level".to_owned()];
         };
         let checked = stored.iter().take(POD_SECURITY_CHECKED_PODS_MAX);
-        let pods = checked.filter_map(|pod| pod.object().ok()?.downcast_ref::<Pod>());
+        let pods = checked.filter_map(|pod| pod.peek().ok()?.downcast_ref::<Pod>().cloned());
         let mut warnings = standard.warnings_about(namespace, pods);
         if stored.len() > POD_SECURITY_CHECKED_PODS_MAX {
             let limit = POD_SECURITY_CHECKED_PODS_MAX;

@@ -299,7 +299,7 @@ impl Reviewer<'_> {
         let mut found = Vec::new();
         while let Some(page) = pages.next().await? {
             for stored in page.iter().filter_map(|kv| Stored::of_kind(ops, kv)) {
-                if selectors::matches(labels, &stored.object()?.metadata().labels) {
+                if selectors::matches(labels, &stored.metadata()?.labels) {
                     found.push(stored);
                 }
             }

@@ -122,14 +122,17 @@ impl Standard {
     }
 
     /// Returns warnings about the pods of a namespace that break this standard. Pods with the same faults share a line.
-    pub fn warnings_about<'a>(self, namespace: &str, pods: impl Iterator<Item = &'a Pod>) -> Vec<String> {
-        let mut by_faults: BTreeMap<String, (&str, usize)> = BTreeMap::new();
+    pub fn warnings_about(self, namespace: &str, pods: impl Iterator<Item = Pod>) -> Vec<String> {
+        let mut by_faults: BTreeMap<String, (String, usize)> = BTreeMap::new();
         for pod in pods {
-            let meta = metadata_of(pod);
-            let broken = broken_rules(self, pods::spec(pod), Some(&meta.annotations));
+            let meta = metadata_of(&pod);
+            let broken = broken_rules(self, pods::spec(&pod), Some(&meta.annotations));
             let reasons: Vec<&str> = broken.iter().map(|violation| violation.reason.as_str()).collect();
             if !reasons.is_empty() {
-                by_faults.entry(reasons.join(", ")).or_insert((meta.name.as_str(), 0)).1 += 1;
+                by_faults
+                    .entry(reasons.join(", "))
+                    .or_insert_with(|| (meta.name.clone(), 0))
+                    .1 += 1;
             }
         }
         let first = (!by_faults.is_empty()).then(|| {
