@@ -21,6 +21,15 @@ impl<'a> Patterns<'a> {
     }
 }
 
+/// Counts the objects that are not empty.
+fn objects_in(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => items.iter().map(objects_in).sum(),
+        Value::Object(fields) => usize::from(!fields.is_empty()) + fields.values().map(objects_in).sum::<usize>(),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => 0,
+    }
+}
+
 /// Builds the root of a schema, without its rules.
 #[cfg(test)]
 pub(crate) fn build(props: Props<'_>) -> Node {
@@ -69,6 +78,7 @@ impl<'a> Builder<'a, '_> {
                 Box::new(DefaultValue {
                     value: value.clone(),
                     size_bytes: size_of_value(value),
+                    objects: objects_in(value),
                 })
             }),
             constraints: self.constraints(props),

@@ -15,6 +15,8 @@ pub(crate) const SCHEMA_DEPTH: usize = trireme_proto::limits::JSON_DEPTH_MAX;
 pub(crate) const COMPARISONS: usize = 5_000_000;
 /// Maximum bytes of defaults that one object receives. A default below a list is added to each item.
 pub(crate) const DEFAULTS_SIZE_BYTES: usize = 8 << 20;
+/// Number of JSON objects with members beyond which defaults add nothing. Each takes 640 bytes, and no request may have more.
+pub(crate) const DEFAULTS_OBJECTS: usize = trireme_proto::limits::MESSAGES_MAX;
 /// Maximum number of fields by which custom resources can be selected. Value of Kubernetes.
 pub(crate) const SELECTABLE_FIELDS: usize = 8;
 /// Number of expensive rules that are named when the rules of a schema are too expensive together. Value of Kubernetes.

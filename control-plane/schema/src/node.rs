@@ -77,6 +77,8 @@ pub(crate) struct DefaultValue {
     pub(crate) value: Value,
     /// Approximate size in memory.
     pub(crate) size_bytes: usize,
+    /// Number of its objects that are not empty.
+    pub(crate) objects: usize,
 }
 
 /// Things that a node or a node below it has. Functions that look for one of them skip nodes without it.

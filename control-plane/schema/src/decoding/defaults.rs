@@ -13,6 +13,7 @@ use crate::{
 pub(crate) fn apply(value: &mut Value, node: &Node) {
     let mut filler = DefaultSetter {
         room_bytes: limits::DEFAULTS_SIZE_BYTES,
+        objects: 0,
     };
     filler.value(value, node);
 }
@@ -20,6 +21,8 @@ pub(crate) fn apply(value: &mut Value, node: &Node) {
 struct DefaultSetter {
     /// Bytes that further defaults may have.
     room_bytes: usize,
+    /// Objects with members that defaults have made.
+    objects: usize,
 }
 
 impl DefaultSetter {
@@ -44,6 +47,7 @@ impl DefaultSetter {
                 && !fields.contains_key(&**name)
                 && let Some(value) = self.copy(default)
             {
+                self.objects += usize::from(fields.is_empty());
                 fields.insert((**name).to_owned(), value);
             }
         }
@@ -68,7 +72,11 @@ impl DefaultSetter {
 
     /// Returns `None` if the limit is reached.
     fn copy(&mut self, default: &DefaultValue) -> Option<Value> {
+        if self.objects > limits::DEFAULTS_OBJECTS {
+            return None;
+        }
         self.room_bytes = self.room_bytes.checked_sub(default.size_bytes)?;
+        self.objects += default.objects;
         Some(default.value.clone())
     }
 }
@@ -127,6 +135,17 @@ mod tests {
         let value = json!({"a": null, "b": null, "list": [null], "map": {"x": null}, "plain": [null]});
         let expected = json!({"a": "A", "b": null, "list": ["C"], "map": {"x": "D"}, "plain": [null]});
         assert_eq!(filled(&schema, value), expected);
+    }
+
+    #[test]
+    fn defaults_end_just_beyond_the_limit_of_objects() {
+        let item = json!({"type": "object", "properties": {"a": {"type": "boolean", "default": true}}});
+        let schema = json!({"type": "object", "properties": {"list": {"type": "array", "items": item}}});
+        let most = limits::DEFAULTS_OBJECTS;
+        let mut value = json!({"list": vec![json!({}); most + 2]});
+        apply(&mut value, &build(Props::of(&schema).expect("a schema")));
+        assert_eq!(value["list"][most], json!({"a": true}));
+        assert_eq!(value["list"][most + 1], json!({}));
     }
 
     /// A default below a list is added to each item, so a small object could grow without bounds.

@@ -17,7 +17,7 @@ use super::{CustomKind, body::Body, embedded};
 use crate::{
     field_error::FieldErrors,
     fields::{self, FieldSet},
-    json::parse_last_wins,
+    json::{self, parse_last_wins},
     kind::{KindInfo, Scale, api_version},
     kinds::columns::{NONE, since},
     object::{JsonError, KindOps, Object, check_type, type_meta_of},
@@ -94,10 +94,14 @@ impl CustomObject {
         unknown: &mut dyn FnMut(String),
     ) -> Result<Box<dyn Object>, JsonError> {
         let (json, twice) = parse_last_wins(text).map_err(|error| invalid("", error))?;
-        match twice.into_iter().next() {
-            Some(path) => Err(invalid(&path, "duplicate field")),
-            None => Self::from_json(kind, json, unknown),
+        if let Some(path) = twice.first() {
+            return Err(invalid(path, "duplicate field"));
         }
+        let object = Self::from_json(kind, json, unknown)?;
+        if let Some(custom) = object.as_any().downcast_ref::<Self>() {
+            json::check(custom.body.text()).map_err(|error| invalid("", format_args!("with its defaults, {error}")))?;
+        }
+        Ok(object)
     }
 
     /// Converts JSON. Calls `unknown` with the path of each field that the schema does not have.
