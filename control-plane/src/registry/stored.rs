@@ -6,8 +6,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
 use serde_json::{Map, Value};
 use trireme_logic::{
+    json,
     kind::KindInfo,
     kinds::{self, custom::custom_kind},
+    limits::OBJECT_MESSAGES,
     object::{KindOps, Object, ObjectKey},
 };
 use trireme_proto::{
@@ -381,7 +383,24 @@ fn encode_within(object: &mut dyn Object, limit: usize) -> Result<Bytes, ApiErro
             value.len()
         )));
     }
+    // The server adds managed fields after it has checked the request, and each manager can repeat the whole object.
+    if value.len() > OBJECT_MESSAGES && managed_objects(object.metadata()) > OBJECT_MESSAGES {
+        return Err(ApiError::too_large(format!(
+            "{} \"{}\" is too large: its managedFields have more than {OBJECT_MESSAGES} objects; use fewer field managers",
+            info.plural,
+            object.metadata().name
+        )));
+    }
     Ok(value)
+}
+
+/// Counts the JSON objects with members in all managed fields.
+fn managed_objects(metadata: &ObjectMeta) -> usize {
+    let sets = metadata
+        .managed_fields
+        .iter()
+        .filter_map(|entry| entry.fields_v1.as_ref());
+    sets.map(|fields| json::extent(&fields.raw).objects).sum()
 }
 
 /// Adds the revision to an encoded object without decoding it, as another field of the metadata, which is the first
@@ -461,6 +480,18 @@ mod tests {
                 (metadata.name.as_str(), metadata.resource_version.as_str()),
                 (name, "7")
             );
+        }
+    }
+
+    #[test]
+    fn the_fields_of_all_managers_count_together() {
+        let fields = format!("{{{}}}", vec![r#""f:a":{"f:b":{}}"#; OBJECT_MESSAGES / 2].join(","));
+        let mut pod = mk_pod("shop", "web");
+        for (managers, fits) in [(1, true), (2, false)] {
+            let entries = &mut pod.metadata.get_or_insert_default().managed_fields;
+            entries.resize_with(managers, Default::default);
+            entries[managers - 1].fields_v1.get_or_insert_default().raw = fields.clone().into();
+            assert_eq!(encode(&mut pod).is_ok(), fits);
         }
     }
 
