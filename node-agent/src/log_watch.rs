@@ -84,5 +84,8 @@ mod tests {
         std::fs::rename(&path, directory.path().join("0.log.1")).unwrap();
         std::fs::File::create(&path).unwrap();
         drain(&notes).await;
+
+        let _others: Vec<_> = (0..limits::LOG_WATCHES_MAX).map(|_| LogWatch::of(&path)).collect();
+        assert!(LogWatch::of(&path).notes.is_none(), "a further log is polled");
     }
 }
