@@ -16,6 +16,7 @@ pub mod release;
 mod scalars;
 pub mod schema;
 pub mod selector;
+pub mod structure;
 pub mod trust_bundles;
 mod typed_object;
 pub mod wire;

@@ -24,7 +24,7 @@ pub use self::{
 use crate::{
     account_tokens::stored::StoredTokenClaims,
     kind::{Kind, KindInfo, api_version, metadata_of},
-    limits::WRITTEN_PER_RECONCILE_BYTES,
+    limits::{STRUCTURE_BYTES_A_BYTE, WRITTEN_PER_RECONCILE_BYTES},
     object::{Object, ObjectKey},
     world::{Change, ScalingHistory, World},
 };
@@ -179,6 +179,13 @@ pub struct Outcome {
     pub token_order: Option<TokenOrder>,
 }
 
+/// Returns the size with which an object counts in the limits of copies, in bytes.
+pub(crate) fn copy_bytes(object: &dyn Object) -> usize {
+    let (schema, encoded) = (object.ops().stored().schema(), object.to_protobuf());
+    let structure = schema.map_or(0, |schema| trireme_proto::structure::structure_bytes(schema, &encoded));
+    encoded.len().max(structure / STRUCTURE_BYTES_A_BYTE)
+}
+
 impl Outcome {
     /// Drops the writes after the first [`WRITTEN_PER_RECONCILE_BYTES`]; the next reconcile decides them again. Otherwise many
     /// owners of the same large objects would each hold copies of all of them.
@@ -192,7 +199,7 @@ impl Outcome {
             if size_bytes >= WRITTEN_PER_RECONCILE_BYTES {
                 return false;
             }
-            size_bytes += write.object().map_or(0, |object| object.to_protobuf().len());
+            size_bytes += write.object().map_or(0, copy_bytes);
             true
         });
     }

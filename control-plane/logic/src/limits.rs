@@ -262,6 +262,9 @@ pub const DISRUPTED_POD_MEMORY_SECONDS: i64 = 120;
 pub const WRITES_PER_RECONCILE: usize = 500;
 /// Size in bytes, as Protobuf, at which one reconcile makes no further objects from a template. The next one continues.
 pub const COPIES_PER_RECONCILE_BYTES: usize = 1 << 20;
+/// Bytes of decoded structure that count as one byte of Protobuf in the limits of copies. An empty message has two bytes as
+/// Protobuf, and hundreds in memory.
+pub const STRUCTURE_BYTES_A_BYTE: usize = 8;
 /// Size in bytes, as Protobuf, of the objects that one reconcile writes, from which it leaves further writes to the next one.
 pub const WRITTEN_PER_RECONCILE_BYTES: usize = 8 << 20;
 /// Maximum number of events of one type in one reconcile. Further ones are summarized in one event.
@@ -314,6 +317,8 @@ pub const TAINTED_NODE_RECHECK_SECONDS: i64 = 30;
 pub const NEW_POD_STAY_SECONDS: i64 = 10;
 /// Maximum number of `PodScheduled` conditions written in one scheduling pass.
 pub const UNSCHEDULABLE_WRITES_PER_PASS: usize = 500;
+/// Bytes of a pod for which its condition counts once more. The write contains a copy of the pod.
+pub const UNSCHEDULABLE_WRITE_BYTES: usize = 4 << 10;
 /// Seconds for which a certificate request is kept after its approval, denial or failure. Value of Kubernetes.
 pub const DECIDED_REQUEST_SECONDS: i64 = 3_600;
 /// Seconds for which a certificate request waits for a decision. Value of Kubernetes.

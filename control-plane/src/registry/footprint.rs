@@ -5,23 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use trireme_logic::{kind::KindInfo, kinds, object::KindOps};
-use trireme_proto::schema::{self, JsonForm, MessageSchema, Shape};
+use trireme_proto::{
+    schema::{self, MessageSchema},
+    structure::{structure_bytes, take_field},
+};
 use trireme_store::kv::{Event, EventKind, KeyValue};
 
 /// Memory for the keys and index entries of an object, in bytes.
 const OBJECT_BYTES: usize = 1 << 10;
-/// Memory for each field that a decoded message has room for, in bytes.
-const FIELD_BYTES: usize = 24;
-/// Memory for a value that is present, beside its content, in bytes.
-const VALUE_BYTES: usize = 32;
-/// Memory for a map that is not empty, in bytes.
-const MAP_BYTES: usize = 512;
-/// Memory for an entry of a map and for its index entry, in bytes.
-const MAP_ENTRY_BYTES: usize = 128;
-/// Maximum inspected nesting of messages.
-const DEPTH_MAX: usize = 32;
 
 /// Name under which all events count. Nodes and loops write them, so they must not count against a tenant. No namespace can have it.
 pub(super) const EVENTS: &str = "(events)";
@@ -80,7 +72,7 @@ pub(super) fn status_footprint(ops: &'static dyn KindOps, mut value: &[u8]) -> u
     };
     let status = std::iter::from_fn(|| take_field(&mut value)).find(|(number, _)| *number == field.number);
     status.zip(field.message()).map_or(0, |((_, content), schema)| {
-        content.len() + structure_bytes(schema, content, DEPTH_MAX - 1)
+        content.len() + structure_bytes(schema, content)
     })
 }
 
@@ -106,46 +98,7 @@ fn schema_of(ops: Option<&'static dyn KindOps>) -> Option<&'static MessageSchema
 }
 
 fn estimate(schema: Option<&MessageSchema>, value: &[u8]) -> usize {
-    OBJECT_BYTES + value.len() + schema.map_or(0, |schema| structure_bytes(schema, value, DEPTH_MAX))
-}
-
-/// Returns the memory that a decoded message takes beside its content.
-fn structure_bytes(schema: &MessageSchema, mut encoded: &[u8], depth: usize) -> usize {
-    let mut bytes = schema.fields.len() * FIELD_BYTES;
-    let mut previous = 0;
-    while let Some((number, content)) = take_field(&mut encoded) {
-        bytes += VALUE_BYTES;
-        let is_first = std::mem::replace(&mut previous, number) != number;
-        let Some(field) = schema.fields.iter().find(|field| field.number == number) else {
-            continue;
-        };
-        if field.shape == Shape::Map {
-            bytes += MAP_ENTRY_BYTES + if is_first { MAP_BYTES } else { 0 };
-        } else if let Some(inner) = field.message()
-            && inner.form == JsonForm::Object
-            && depth > 0
-        {
-            bytes += structure_bytes(inner, content, depth - 1);
-        }
-    }
-    bytes
-}
-
-/// Takes the first field of a message. Returns its number, and its content if it has a length. `None` at invalid bytes.
-fn take_field<'a>(encoded: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
-    if encoded.is_empty() {
-        return None;
-    }
-    let (number, wire_type) = decode_key(encoded).ok()?;
-    let length = if wire_type == WireType::LengthDelimited {
-        usize::try_from(decode_varint(encoded).ok()?).ok()?
-    } else {
-        skip_field(wire_type, number, encoded, DecodeContext::default()).ok()?;
-        0
-    };
-    let (content, rest) = encoded.split_at_checked(length)?;
-    *encoded = rest;
-    Some((number, content))
+    OBJECT_BYTES + value.len() + schema.map_or(0, |schema| structure_bytes(schema, value))
 }
 
 #[cfg(test)]
@@ -188,7 +141,10 @@ mod tests {
 
         let mut footprints = Footprints::default();
         footprints.add(&stored("example.com/widgets/shop/a", &with_labels(1_000)));
-        assert!(footprints.of("shop") > 1_000 * MAP_ENTRY_BYTES, "a custom object");
+        assert!(
+            footprints.of("shop") > 1_000 * trireme_proto::structure::MAP_ENTRY_BYTES,
+            "a custom object"
+        );
     }
 
     #[test]

@@ -7,7 +7,7 @@ use trireme_proto::api::{
 };
 
 use crate::{
-    controller::{EventRecord, EventType, Outcome, Write},
+    controller::{EventRecord, EventType, Outcome, Write, copy_bytes},
     facts::{
         owners, times,
         tolerations::{self, NOT_READY, UNREACHABLE},
@@ -39,9 +39,19 @@ pub(super) fn pod_from_template<K: Kind>(owner: &K, template: &PodTemplateSpec, 
     }
 }
 
-/// Returns the number of objects that one reconcile may make from a template.
-pub(super) fn most_copies(template: &impl Message) -> usize {
-    (COPIES_PER_RECONCILE_BYTES / template.encoded_len().max(1)).clamp(1, WRITES_PER_RECONCILE)
+/// Returns the number of objects that one reconcile may make with copies of this metadata.
+pub(super) fn most_copies(meta: &ObjectMeta) -> usize {
+    (COPIES_PER_RECONCILE_BYTES / meta.encoded_len().max(1)).clamp(1, WRITES_PER_RECONCILE)
+}
+
+/// Returns the number of pods that one reconcile may make from a template.
+pub(super) fn most_pods(template: &PodTemplateSpec) -> usize {
+    let pod = Pod {
+        metadata: template.metadata.clone(),
+        spec: template.spec.clone(),
+        status: None,
+    };
+    (COPIES_PER_RECONCILE_BYTES / copy_bytes(&pod).max(1)).clamp(1, WRITES_PER_RECONCILE)
 }
 
 /// Returns why no pods are made from the template now, and when to look again.

@@ -23,7 +23,7 @@ pub(crate) use self::replicas::{Counts, REPLICA_FAILURE, Replicas};
 use self::{claim::Claim, victims::victims};
 use super::{
     names,
-    ownership::{most_copies, obstacle, pod_events, pod_from_template},
+    ownership::{most_pods, obstacle, pod_events, pod_from_template},
 };
 use crate::{
     controller::{Action, Context, Controller, EventRecord, EventType, Outcome, Refusal, Write},
@@ -162,7 +162,7 @@ impl<K: Replicas> Pass<'_, K> {
             } else if let Some(template) = self.owner.template() {
                 match obstacle(self.world, template, self.context.now) {
                     Some((message, until)) => self.wait(message, until),
-                    None => self.create(template, (wanted - have).min(most_copies(template))),
+                    None => self.create(template, (wanted - have).min(most_pods(template))),
                 }
             }
         } else if have > wanted {

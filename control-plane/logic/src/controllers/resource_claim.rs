@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use prost::Message;
 use trireme_proto::api::{
     core::v1::{Node, Pod, PodResourceClaimStatus},
     meta::v1::ObjectMeta,
@@ -14,7 +13,7 @@ use super::{
     volume_protection::with_finalizer,
 };
 use crate::{
-    controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
+    controller::{Context, Controller, EventRecord, EventType, Outcome, Write, copy_bytes},
     facts::{
         device_claims::{self, ClaimUse, NAME_IN_POD, PROTECTION},
         node_selectors, owners, pods, times,
@@ -120,7 +119,7 @@ fn make_claims(world: &World, pod: &Pod, context: &Context, outcome: &mut Outcom
                     continue;
                 };
                 let claim = claim_for(pod, &used, &name, template);
-                created_bytes += claim.encoded_len();
+                created_bytes += copy_bytes(&claim);
                 outcome.writes.push(Write::Create(Box::new(claim)));
             }
         }

@@ -27,10 +27,11 @@ use super::{
     shape::{Shapes, UNFIT},
 };
 use crate::{
+    controller::copy_bytes,
     deadline::{Clock, Deadline},
     devices::DeviceCache,
     facts::{owners, pods},
-    limits::{ATTEMPT_MS, FREE_ATTEMPT_MS},
+    limits::{ATTEMPT_MS, FREE_ATTEMPT_MS, UNSCHEDULABLE_WRITE_BYTES},
     object::ObjectKey,
     world::World,
 };
@@ -304,6 +305,8 @@ impl<'w> Pass<'w, '_> {
         }
         if is_news(pod, &unschedulable) {
             self.reported.push(unschedulable.pod.clone());
+            let further = copy_bytes(pod) / UNSCHEDULABLE_WRITE_BYTES;
+            self.limits.reports = self.limits.reports.saturating_sub(further);
         }
         self.queue.refuse(
             &unschedulable.pod,

@@ -22,7 +22,7 @@ use crate::{
     controller::{Context, EventRecord, EventType, Outcome, Write},
     controllers::{
         names,
-        ownership::{most_copies, pod_events},
+        ownership::{most_pods, pod_events},
         revisions::{POD_REVISION, Revisions},
     },
     facts::{
@@ -239,7 +239,7 @@ impl<'a> Plan<'a> {
         let prefix = name_prefix(self.set);
         let namespace = metadata_of(self.set).namespace.as_str();
         let mut fresh = BTreeSet::new();
-        for (index, (node, failures)) in self.wanted.iter().take(most_copies(&template)).enumerate() {
+        for (index, (node, failures)) in self.wanted.iter().take(most_pods(&template)).enumerate() {
             let name = names::generate(&prefix, self.context.seed, index as u64, |name| {
                 fresh.contains(name) || self.world.get::<Pod>(&ObjectKey::new(namespace, name)).is_some()
             });

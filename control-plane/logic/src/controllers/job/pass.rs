@@ -27,7 +27,7 @@ use crate::{
     controller::{Context, EventRecord, EventType, Outcome, Write},
     controllers::{
         names,
-        ownership::{most_copies, obstacle, pod_events},
+        ownership::{most_pods, obstacle, pod_events},
         replication::REPLICA_FAILURE,
     },
     facts::{
@@ -247,7 +247,7 @@ impl<'a> Pass<'a> {
             self.tell(EventType::Warning, "FailedCreate", &message);
             self.refusal = Some(message);
         } else {
-            let most = template.map_or(WRITES_PER_RECONCILE, most_copies);
+            let most = template.map_or(WRITES_PER_RECONCILE, most_pods);
             let (places, delay) = self.places(missing.min(most), to_replace);
             self.outcome.requeue_at = times::earlier(self.outcome.requeue_at, delay);
             self.create_at(world, &places, to_replace);

@@ -8,7 +8,6 @@ use std::{
     ops::Range,
 };
 
-use prost::Message;
 use trireme_proto::{
     Rounding,
     api::{
@@ -20,7 +19,7 @@ use trireme_proto::{
 
 use super::{claims, identity, status};
 use crate::{
-    controller::{Context, EventRecord, EventType, Outcome, Write},
+    controller::{Context, EventRecord, EventType, Outcome, Write, copy_bytes},
     controllers::{
         ownership::obstacle,
         revisions::{POD_REVISION, Revisions},
@@ -210,7 +209,7 @@ impl<'a> Plan<'a> {
                 self.obstacle = Some(message);
             }
             None => {
-                self.created_bytes += pod.encoded_len();
+                self.created_bytes += copy_bytes(&pod);
                 self.created.push(pod);
             }
         }
@@ -224,7 +223,7 @@ impl<'a> Plan<'a> {
                 let message = format!("create Claim {claim} Pod {pod} in StatefulSet {set} success");
                 self.tell(EventType::Normal, "SuccessfulCreate", message);
             }
-            self.created_bytes += claim.encoded_len();
+            self.created_bytes += copy_bytes(&claim);
             self.claims.push(Write::Create(Box::new(claim)));
         }
     }

@@ -82,6 +82,14 @@ fn pods_of_workloads() {
 }
 
 #[test]
+fn empty_messages_count_with_their_memory() {
+    let mut template = PodTemplateSpec::default();
+    let containers = &mut template.spec.get_or_insert_default().containers;
+    containers.resize_with(10_000, Default::default);
+    assert_eq!(crate::controllers::ownership::most_pods(&template), 1);
+}
+
+#[test]
 fn claims_of_a_stateful_set() {
     let mut harness = Harness::with(Vec::new(), 1);
     let mut set = mk_stateful_set("default", "web", WANTED);
