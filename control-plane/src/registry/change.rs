@@ -21,7 +21,7 @@ use super::{
     claims::{ClaimContext, add_claims},
     large_objects, object_range, put,
     stored::{encode, encode_deleted},
-    working_memory::{self, Stage},
+    working_memory,
 };
 use crate::{
     admission::{
@@ -132,17 +132,21 @@ impl Registry {
     ) -> Result<Changed, ApiError> {
         let missing = || ApiError::not_found(ops.info(), &key.name);
         let mut reading = self.read_for_change(ops, key).await?.ok_or_else(missing)?;
-        let _room = self.room_for_change(permit, reading.stored.size_bytes())?;
-        large_objects::note_changed(reading.stored.size_bytes()).await;
-        // The leader's loops and the reports of nodes have limits of their own.
-        let decoded_bytes = permit.request_info().map_or(0, |_| {
-            working_memory::object_bytes(ops, reading.stored.value(), Encoding::Protobuf)
-        });
-        let _turn = working_memory::turn(Stage::Stored, permit.identity(), decoded_bytes).await?;
+        let (mut memory, mut counted_bytes) = (None, 0);
         let (mut was_overtaken, mut place) = (false, None);
         let mut context = self.claim_context(ops, false).await?;
         let is_converted = ops.info().is_custom() && attempts.is_converted(permit);
         for _ in 0..limits::WRITE_ATTEMPTS_MAX {
+            // Another write can have enlarged the object since the last attempt.
+            let decoded_bytes = working_memory::object_bytes(ops, reading.stored.value(), Encoding::Protobuf);
+            if decoded_bytes > 2 * counted_bytes {
+                // Those who have a turn may be waiting for this place.
+                drop((memory.take(), place.take()));
+                let room = self.room_for_change(permit, reading.stored.size_bytes())?;
+                large_objects::note_changed(reading.stored.size_bytes()).await;
+                let turn = working_memory::turn_to_change(permit, &key.namespace, decoded_bytes).await?;
+                (memory, counted_bytes) = (Some((room, turn)), decoded_bytes);
+            }
             if is_converted {
                 self.convert(ops, &[&reading.stored]).await?;
             }

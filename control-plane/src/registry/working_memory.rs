@@ -3,7 +3,10 @@
 //! A decoded object can take hundreds of times the size of its encoding, and a write keeps it while it waits for webhooks and the
 //! store. So a request estimates that memory before it decodes, and waits for its turn. No estimate is too large for a turn.
 
-use std::sync::LazyLock;
+use std::{
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    sync::LazyLock,
+};
 
 use memchr::memmem;
 use tokio::{
@@ -16,7 +19,7 @@ use trireme_store::flow_control::Flow;
 
 use super::footprint::footprint;
 use crate::{
-    auth::Identity,
+    auth::{Identity, Permit},
     limits::{self, scaled::WORKING_BYTES},
     status::ApiError,
 };
@@ -26,7 +29,7 @@ const PARTS: u32 = 4_096;
 /// Parts that the requests of one tenant share.
 const TENANT_PARTS: u32 = PARTS / 4;
 
-static POOLS: LazyLock<[Pool; 3]> = LazyLock::new(|| [Pool::new(), Pool::new(), Pool::new()]);
+static POOLS: LazyLock<[Pool; 4]> = LazyLock::new(|| std::array::from_fn(|_| Pool::new()));
 
 /// What a request decodes. Each stage has its own pool, and a request passes them in this order, so no two wait for each other.
 #[derive(Debug, Clone, Copy)]
@@ -37,6 +40,8 @@ pub(crate) enum Stage {
     Body,
     /// The stored object that the request changes.
     Stored,
+    /// The stored object that a loop of the leader changes. Loops must not wait for the webhooks of clients.
+    Loop,
 }
 
 /// Memory of a request, until it is dropped.
@@ -71,12 +76,36 @@ impl Pool {
 /// # Errors
 /// Status 429 if the wait is too long.
 pub(crate) async fn turn(stage: Stage, caller: &Identity, bytes: usize) -> Result<Option<Turn<'static>>, ApiError> {
+    turn_of(stage, caller.tenant_flow(), bytes).await
+}
+
+/// Does the same for the stored object of a change. The writes of loops share turns by namespace.
+///
+/// # Errors
+/// As [`turn`].
+pub(super) async fn turn_to_change(
+    permit: &Permit,
+    namespace: &str,
+    bytes: usize,
+) -> Result<Option<Turn<'static>>, ApiError> {
+    if permit.request_info().is_some() {
+        turn(Stage::Stored, permit.identity(), bytes).await
+    } else if permit.is_system() && !namespace.is_empty() {
+        let flow = Flow(BuildHasherDefault::<DefaultHasher>::default().hash_one(namespace));
+        turn_of(Stage::Loop, flow, bytes).await
+    } else {
+        // The reports of nodes have limits of their own, and a failover must not wait for tenants.
+        Ok(None)
+    }
+}
+
+async fn turn_of(stage: Stage, flow: Flow, bytes: usize) -> Result<Option<Turn<'static>>, ApiError> {
     // The simulations of one process must not share a pool.
     if bytes < limits::WORKING_UNCOUNTED_BYTES || Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
         return Ok(None);
     }
     let parts = u32::try_from(bytes.div_ceil(WORKING_BYTES.now() / PARTS as usize)).unwrap_or(PARTS);
-    let acquired = POOLS[stage as usize].acquire(caller.tenant_flow(), parts);
+    let acquired = POOLS[stage as usize].acquire(flow, parts);
     // The box keeps the futures of all requests small.
     Box::pin(tokio::time::timeout(limits::WORKING_WAIT, acquired))
         .await
@@ -123,6 +152,15 @@ mod tests {
         assert!(take(2, TENANT_PARTS).is_some());
         drop(largest);
         assert!(take(2, u32::MAX).is_some());
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn loops_take_turns_at_the_objects_of_tenants() {
+        let permit = Permit::system("test", None);
+        for (namespace, has_turn) in [("shop", true), ("", false)] {
+            let taken = turn_to_change(&permit, namespace, limits::WORKING_UNCOUNTED_BYTES).await;
+            assert_eq!(taken.expect("there is room").is_some(), has_turn);
+        }
     }
 
     #[test]
