@@ -177,6 +177,7 @@ impl Registry {
         let live = without_owners(applying.ops, &**object);
         let live = live.ok_or_else(|| ApiError::internal("the stored object has no JSON"))?;
         let applied = self.outcome(applying, Some(&live), &object.metadata().managed_fields)?;
+        drop(live);
         Decoded::from_applied(applying.ops, &applied.object, applied.managers, validation)
     }
 

@@ -178,6 +178,7 @@ impl Applying<'_> {
         managers.entries.insert(id.clone(), managed);
 
         let merged = merge(self.of_type, self.live, &config);
+        drop(config);
         let object = match last {
             Some(last) => self.prune(&merged, &last.fields, &managers),
             None => merged,
@@ -225,10 +226,14 @@ impl Applying<'_> {
         let all = with_fields_above(of_type, &fields_of(of_type, merged));
         let owned: Vec<&FieldSet> = managers.entries.values().map(|managed| &managed.fields).collect();
         let owned = with_fields_above(of_type, &FieldSet::union_of(&owned));
-        let left_by = |value: &Value| with_fields_above(of_type, &fields_of(of_type, value));
+        // Each pruned copy is freed before the next one is made.
+        let left_without = |fields: &FieldSet| {
+            let left = fields_of(of_type, &remove(of_type, merged, fields));
+            with_fields_above(of_type, &left)
+        };
 
-        let pruned = remove(of_type, merged, &last);
-        let pruned = remove(of_type, merged, &all.difference(&left_by(&pruned).union(&owned)));
-        remove(of_type, merged, &all.difference(&left_by(&pruned)).intersection(&last))
+        let unowned = all.difference(&left_without(&last).union(&owned));
+        let removed = all.difference(&left_without(&unowned)).intersection(&last);
+        remove(of_type, merged, &removed)
     }
 }
