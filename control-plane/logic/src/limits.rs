@@ -409,6 +409,8 @@ pub const GROUP_DOMAINS: usize = 64;
 pub const SCHEDULER_PROFILES: usize = 16;
 /// Number of different pod shapes that the scheduler keeps. Each needs 24 bytes a node.
 pub const SHAPES: usize = 128;
+/// Size in bytes of the pods with new shapes after which the scheduler drops all shapes. A shape copies parts of its pod, and outlives it.
+pub const SHAPES_BYTES: usize = 4 << 20;
 /// Number of node labels whose values the scheduler keeps by node.
 pub const TOPOLOGIES: usize = 64;
 /// Maximum number of nodes that one scheduling pass judges, counted again for each shape of pods. It takes about 25 ms.

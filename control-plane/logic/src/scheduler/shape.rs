@@ -22,8 +22,9 @@ use super::{
     scores::{self, SCALED},
 };
 use crate::{
+    controller::copy_bytes,
     facts::{owners, pods},
-    limits::SHAPES,
+    limits::{SHAPES, SHAPES_BYTES},
     object::ObjectKey,
     world::{PodRequest, World},
 };
@@ -64,6 +65,8 @@ pub(super) struct Shapes {
     judged: usize,
     /// Number of lookups, to find the shape that was not used for longest.
     lookups: u64,
+    /// Size of the pods and claims that added shapes since there were none.
+    added_bytes: usize,
 }
 
 /// Nodes as pods of one shape see them.
@@ -165,7 +168,7 @@ impl Shapes {
         self.lookups += 1;
         let place = match self.places.get(&key) {
             Some(place) => *place,
-            None => self.add(key),
+            None => self.add(key, copy_bytes(class.pod)),
         };
         let shape = &mut self.shapes[place];
         let is_outdated = match &shape.key.claims {
@@ -212,7 +215,16 @@ impl Shapes {
     }
 
     /// Adds a shape, in place of the one that was not used for longest if there are too many.
-    fn add(&mut self, key: ShapeKey) -> usize {
+    fn add(&mut self, key: ShapeKey, pod_bytes: usize) -> usize {
+        if self.added_bytes >= SHAPES_BYTES {
+            self.shapes.clear();
+            self.places.clear();
+            self.added_bytes = 0;
+        }
+        self.added_bytes += pod_bytes;
+        if let ClaimKey::Devices(claims) = &key.claims {
+            self.added_bytes += claims.len();
+        }
         let shape = Shape::new(key.clone(), self.lookups);
         let oldest = || {
             let shapes = self.shapes.iter().enumerate();

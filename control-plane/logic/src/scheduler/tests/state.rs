@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     controllers::names,
     facts::conditions,
-    limits::{REPEATED_REFUSALS_PER_PASS, REST_MAX_MS, SHAPES, SHORTAGES_PER_NODE},
+    limits::{REPEATED_REFUSALS_PER_PASS, REST_MAX_MS, SHAPES, SHAPES_BYTES, SHORTAGES_PER_NODE},
     object::ObjectKey,
     scheduler::queue::Queue,
 };
@@ -93,6 +93,20 @@ fn pods_of_many_owners_share_one_shape() {
     let mut scheduler = Scheduler::default();
     let decisions = scheduler.pass(&world(objects), &options(), 0);
     assert_eq!(decisions.unschedulable.len(), 100);
+    assert_eq!(scheduler.shapes.len(), 1);
+}
+
+#[test]
+fn large_pods_limit_the_shapes_and_the_conditions_of_a_pass() {
+    let mut objects = vec![node("a", |_| {})];
+    objects.extend(["p", "q"].map(|name| {
+        pod(name, |pod| {
+            let selector = &mut pod.spec.get_or_insert_default().node_selector;
+            selector.insert(name.to_owned(), "x".repeat(SHAPES_BYTES));
+        })
+    }));
+    let mut scheduler = Scheduler::default();
+    assert_eq!(scheduler.pass(&world(objects), &options(), 0).unschedulable.len(), 1);
     assert_eq!(scheduler.shapes.len(), 1);
 }
 
