@@ -109,6 +109,9 @@ pub const LARGE_OBJECT_BYTES: usize = 64 << 10;
 /// Estimated memory of a decoded object below which a request does not wait for its turn, in bytes.
 pub const WORKING_UNCOUNTED_BYTES: usize = 128 << 10;
 
+/// Estimated memory that one entry of a LimitRange adds to one container, in bytes.
+pub const LIMIT_RANGE_ENTRY_BYTES: usize = 160;
+
 /// Longest wait for such a turn.
 pub const WORKING_WAIT: Duration = Duration::from_secs(15);
 

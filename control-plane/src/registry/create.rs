@@ -1,14 +1,19 @@
 //! Creates objects. One transaction stores the object and checks that its namespace is active and its quotas are not
 //! exceeded.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use trireme_logic::{
-    admission::Operation,
+    admission::{Operation, limit_range_checks},
     kinds,
     network::claims::may_claim,
     object::{Object, ObjectKey},
 };
-use trireme_proto::api::{core::v1::ResourceQuota, scheduling::v1::PriorityClass};
+use trireme_proto::api::{
+    core::v1::{LimitRange, Pod, ResourceQuota},
+    scheduling::v1::PriorityClass,
+};
 use trireme_store::kv::{
     Compare, CompareResult, CompareTarget, Consistency, KeyRange, Op, OpResponse, RangeRequest, Revision, Txn,
     TxnResponse,
@@ -16,7 +21,7 @@ use trireme_store::kv::{
 
 use super::{
     Registry, Stored, at_revision, charge::add_charges, claims::add_claims, conversion::is_converted_for_store,
-    object_range, policy::Accounts, put, reviewer::Reviewer, stored::encode,
+    object_range, policy::Accounts, put, reviewer::Reviewer, stored::encode, working_memory,
 };
 use crate::{
     admission::{
@@ -36,6 +41,14 @@ enum Inserted {
     Exists(Admitted),
     /// The namespace or a quota changed since admission.
     ContextChanged(Admitted),
+}
+
+/// Estimates the memory that LimitRanges add to a new object.
+fn defaults_bytes(object: &dyn Object, ranges: &[Arc<LimitRange>]) -> usize {
+    let spec = object.downcast_ref::<Pod>().and_then(|pod| pod.spec.as_ref());
+    spec.map_or(0, |spec| {
+        limit_range_checks(spec, ranges).saturating_mul(limits::LIMIT_RANGE_ENTRY_BYTES)
+    })
 }
 
 impl Registry {
@@ -60,10 +73,12 @@ impl Registry {
         let info = decoded.object().info();
         let namespace = namespace_of(permit, &decoded);
         self.require_own_write(permit, decoded.object()).await?;
+        let mut context = self.policies.context(&namespace).await?;
+        let added_bytes = defaults_bytes(decoded.object(), &context.limit_ranges);
+        let _memory = working_memory::turn_to_change(permit, &namespace, added_bytes).await?;
         if !dry_run {
             self.require_memory_for_create(permit, decoded.object(), &namespace)?;
         }
-        let mut context = self.policies.context(&namespace).await?;
         let what = (decoded.object().ops(), Subresource::None);
         // The body of an apply or an update need not repeat the name, and rules can select by it.
         let mut key = target(permit, &decoded);

@@ -79,7 +79,7 @@ pub(crate) async fn turn(stage: Stage, caller: &Identity, bytes: usize) -> Resul
     turn_of(stage, caller.tenant_flow(), bytes).await
 }
 
-/// Does the same for the stored object of a change. The writes of loops share turns by namespace.
+/// Does the same for the stored object of a change, or for the defaults of a new one. The writes of loops share turns by namespace.
 ///
 /// # Errors
 /// As [`turn`].

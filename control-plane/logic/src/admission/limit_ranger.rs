@@ -180,13 +180,18 @@ fn complaints(object: &dyn Object, limit_ranges: &[Arc<LimitRange>]) -> Vec<(Str
 
 /// True if the ranges must not be applied to a pod. Each entry becomes a default or a message for each container.
 fn is_too_costly(spec: &PodSpec, limit_ranges: &[Arc<LimitRange>]) -> bool {
+    limit_range_checks(spec, limit_ranges) > LIMIT_RANGE_CHECKS
+}
+
+/// Returns the number of entries of the ranges, times the containers of a pod.
+pub fn limit_range_checks(spec: &PodSpec, limit_ranges: &[Arc<LimitRange>]) -> usize {
     let entries_of = |item: &LimitRangeItem| {
         let bounds = item.min.len() + item.max.len() + item.max_limit_request_ratio.len();
         1 + bounds + item.default.len() + item.default_request.len()
     };
     let entries: usize = items(limit_ranges).map(entries_of).sum();
     let containers = spec.init_containers.len() + spec.containers.len();
-    entries.saturating_mul(containers) > LIMIT_RANGE_CHECKS
+    entries.saturating_mul(containers)
 }
 
 /// Returns the path and the amounts of each container's resources.

@@ -35,7 +35,7 @@ pub use self::{
     claim_resize::PersistentVolumeClaimResize,
     ingress_class::{DefaultIngressClass, default_of as default_ingress_class_of},
     lifecycle::{NamespaceLifecycle, PERMANENT_NAMESPACES},
-    limit_ranger::{LimitRanger, apply_limit_ranges, check_limit_ranges},
+    limit_ranger::{LimitRanger, apply_limit_ranges, check_limit_ranges, limit_range_checks},
     node_taint::TaintNodesByCondition,
     pod_security::{
         PodSecurity, PodSecurityPolicy, Standard as PodSecurityStandard, check_changed_pod, pod_security_annotation,
