@@ -9,7 +9,7 @@ use trireme_logic::{
     json,
     kind::KindInfo,
     kinds::{self, custom::custom_kind},
-    limits::OBJECT_MESSAGES,
+    limits::{JSON_VALUES, OBJECT_MESSAGES},
     object::{KindOps, Object, ObjectKey},
 };
 use trireme_proto::{
@@ -358,12 +358,24 @@ pub(super) fn encode(object: &mut dyn Object) -> Result<Bytes, ApiError> {
     if object.metadata().deletion_timestamp.is_some() {
         return encode_deleted(object);
     }
-    encode_within(object, limits::OBJECT_MAX_BYTES - limits::DELETION_RESERVE_BYTES)
+    let limit = limits::OBJECT_MAX_BYTES - limits::DELETION_RESERVE_BYTES;
+    match encode_within(object, limit) {
+        // The fields of an apply must stay, because the next one prunes by them.
+        Err(_) if has_only_updaters(object.metadata()) => encode_without_managers(object, limit),
+        encoded => encoded,
+    }
 }
 
 /// Encodes an object that is deleted. It may be larger than others, so that no object is too large to be deleted.
 pub(super) fn encode_deleted(object: &mut dyn Object) -> Result<Bytes, ApiError> {
-    encode_within(object, limits::OBJECT_MAX_BYTES)
+    let limit = limits::OBJECT_MAX_BYTES;
+    encode_within(object, limit).or_else(|_| encode_without_managers(object, limit))
+}
+
+/// Drops the managed fields of an object that is too large with them, as Kubernetes does.
+fn encode_without_managers(object: &mut dyn Object, limit: usize) -> Result<Bytes, ApiError> {
+    object.metadata_mut().managed_fields.clear();
+    encode_within(object, limit)
 }
 
 fn encode_within(object: &mut dyn Object, limit: usize) -> Result<Bytes, ApiError> {
@@ -391,7 +403,26 @@ fn encode_within(object: &mut dyn Object, limit: usize) -> Result<Bytes, ApiErro
             object.metadata().name
         )));
     }
+    // Clients must be able to patch it, and to write back what they read (I10).
+    if value.len() > JSON_VALUES
+        && info.is_custom()
+        && !object.metadata().managed_fields.is_empty()
+        && let Ok(text) = object.to_json()
+        && let Err(error) = json::check(&text)
+    {
+        return Err(ApiError::too_large(format!(
+            "{} \"{}\" is too large: with its managedFields, {error}; write it without server-side apply",
+            info.plural,
+            object.metadata().name
+        )));
+    }
     Ok(value)
+}
+
+/// Returns true if there are field managers, and none of them has used server-side apply.
+fn has_only_updaters(metadata: &ObjectMeta) -> bool {
+    let entries = &metadata.managed_fields;
+    !entries.is_empty() && entries.iter().all(|entry| entry.operation == "Update")
 }
 
 /// Counts the JSON objects with members in all managed fields.
@@ -492,6 +523,20 @@ mod tests {
             entries.resize_with(managers, Default::default);
             entries[managers - 1].fields_v1.get_or_insert_default().raw = fields.clone().into();
             assert_eq!(encode(&mut pod).is_ok(), fits);
+        }
+    }
+
+    #[test]
+    fn the_fields_of_updaters_give_way_to_the_content() {
+        let fields = format!(r#"{{"f:{}":{{}}}}"#, "x".repeat(limits::OBJECT_MAX_BYTES));
+        for (operation, fits) in [("Update", true), ("Apply", false)] {
+            let mut pod = mk_pod("shop", "web");
+            let entries = &mut pod.metadata.get_or_insert_default().managed_fields;
+            entries.resize_with(1, Default::default);
+            entries[0].operation = operation.into();
+            entries[0].fields_v1.get_or_insert_default().raw = fields.clone().into();
+            assert_eq!(encode(&mut pod).is_ok(), fits, "{operation}");
+            encode_deleted(&mut pod).expect("a deletion needs no managers");
         }
     }
 
