@@ -172,7 +172,10 @@ impl AssignmentSet {
                     ConfigurationKind::Secret => set.add::<Secret>(world, AssignedKind::Secret, key),
                 }
             }
-            for volume in world.volumes_of_pod(pod) {
+            for volume in world
+                .volumes_of_pod(pod)
+                .filter(|volume| may_mount(world, node, volume))
+            {
                 set.add_volume(world, AssignedKind::PersistentVolume, volume);
                 if let Some(source) = storage::csi_source(volume) {
                     set.add_for_driver(world, node, (volume, source));
@@ -278,6 +281,15 @@ impl AssignmentSet {
             }
         }
     }
+}
+
+/// True if the node may mount the volume. A pod with `nodeName` passes no scheduler, and on another node the volume's path
+/// can hold the data of others. A CSI driver finds its volume by a handle instead.
+fn may_mount(world: &World, node: &str, volume: &PersistentVolume) -> bool {
+    let no_labels = BTreeMap::new();
+    let found = world.get::<Node>(&ObjectKey::new("", node));
+    let labels = found.map_or(&no_labels, |found| &metadata_of(found).labels);
+    storage::csi_source(volume).is_some() || storage::allows_node(volume, node, labels)
 }
 
 impl Record {
@@ -601,6 +613,37 @@ mod tests {
         let is_sent = |node: &str| AssignmentSet::of(&world, node).contains(AssignedKind::PersistentVolumeClaim, &key);
         assert!(is_sent("n1"));
         assert!(!is_sent("n2"));
+    }
+
+    #[test]
+    fn a_node_gets_no_volume_whose_affinity_excludes_it() {
+        let rule = json!({"key": "rack", "operator": "In", "values": ["a"]});
+        let volume: PersistentVolume = decoded(&json!({"metadata": {"name": "a"}, "spec": {
+            "claimRef": {"namespace": "default", "name": "a", "uid": "a"},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [rule]}]}},
+        }}));
+        let claim: PersistentVolumeClaim = decoded(&json!({
+            "metadata": {"name": "a", "namespace": "default", "uid": "a", "annotations": {BIND_COMPLETED: "yes"}},
+            "spec": {"volumeName": "a"},
+        }));
+        let pod: Pod = decoded(&json!({
+            "metadata": {"name": "web", "namespace": "default", "uid": "web"},
+            "spec": {"nodeName": "n1", "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "a"}}]},
+        }));
+        let mut world = World::new();
+        world.apply(Mutation::Put(Arc::new(volume)), 1);
+        world.apply(Mutation::Put(Arc::new(claim)), 2);
+        world.apply(Mutation::Put(Arc::new(pod)), 3);
+        for (revision, rack, expected) in [(4, "b", false), (5, "a", true)] {
+            let meta = json!({"name": "n1", "resourceVersion": revision.to_string(), "labels": {"rack": rack}});
+            world.apply(
+                Mutation::Put(Arc::new(decoded::<Node>(&json!({"metadata": meta})))),
+                revision,
+            );
+            let is_sent =
+                AssignmentSet::of(&world, "n1").contains(AssignedKind::PersistentVolume, &ObjectKey::new("", "a"));
+            assert_eq!(is_sent, expected, "{rack}");
+        }
     }
 
     fn decoded<K: Kind>(json: &Value) -> K {

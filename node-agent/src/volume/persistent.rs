@@ -125,7 +125,8 @@ pub(crate) fn place_of(
 ) -> Result<Place, ConfigProblem> {
     let refused = |why: &str| ConfigProblem(format!("persistentvolumeclaim {claim:?}: {why}"));
     let volume = bound_volume(references, &pod.namespace, claim);
-    let volume = volume.ok_or_else(|| refused("it does not exist, or is not bound to a volume"))?;
+    let volume = volume
+        .ok_or_else(|| refused("it does not exist, or is not bound to a volume whose nodeAffinity allows this node"))?;
     let spec = volume.spec.clone().unwrap_or_default();
     let is_block = spec.volume_mode.as_deref() == Some("Block");
     let source = spec.persistent_volume_source.unwrap_or_default();

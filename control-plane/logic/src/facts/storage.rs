@@ -1,6 +1,6 @@
 //! Facts about volumes, the claims that are bound to them, and the pods that use the claims.
 
-use std::{borrow::Cow, sync::LazyLock};
+use std::{borrow::Cow, collections::BTreeMap, sync::LazyLock};
 
 use trireme_proto::api::{
     core::v1::{
@@ -10,7 +10,7 @@ use trireme_proto::api::{
     meta::v1::Quantity,
 };
 
-use super::{conditions, owners, pods};
+use super::{conditions, node_selectors, owners, pods};
 use crate::{
     kind::{Kind, api_version, metadata_of},
     object::ObjectKey,
@@ -122,6 +122,13 @@ pub fn claims_of(pod: &Pod) -> impl Iterator<Item = ClaimUse<'_>> {
 pub fn claim_keys_of(pod: &Pod) -> impl Iterator<Item = ObjectKey> {
     let namespace = metadata_of(pod).namespace.as_str();
     claims_of(pod).map(move |claim| ObjectKey::new(namespace, claim.claim))
+}
+
+/// True if the node with this name and these labels satisfies the volume's node affinity.
+pub fn allows_node(volume: &PersistentVolume, name: &str, labels: &BTreeMap<String, String>) -> bool {
+    let affinity = volume_spec(volume).node_affinity.as_ref();
+    let required = affinity.and_then(|affinity| affinity.required.as_ref());
+    required.is_none_or(|required| node_selectors::matches(required, name, labels))
 }
 
 /// True if the claim was made for this pod.

@@ -24,7 +24,7 @@ use crate::{
     kind::metadata_of,
     kinds::persistent_volume_claim::requested_size,
     object::ObjectKey,
-    scheduler::{claim_steps::ClaimStep, class::Class, node_selector, node_state::NodeState, reasons::FilterReason},
+    scheduler::{claim_steps::ClaimStep, class::Class, node_state::NodeState, reasons::FilterReason},
     storage::{
         local_path,
         matching::{self, NO_PROVISIONER},
@@ -287,9 +287,7 @@ fn selected_node<'w>(world: &World, claim: &'w PersistentVolumeClaim) -> Option<
 }
 
 fn reaches(node: &NodeState<'_>, volume: &PersistentVolume) -> bool {
-    let affinity = storage::volume_spec(volume).node_affinity.as_ref();
-    let required = affinity.and_then(|affinity| affinity.required.as_ref());
-    required.is_none_or(|required| node_selector::matches(required, node))
+    storage::allows_node(volume, node.name, node.labels)
 }
 
 fn is_in_zone(labels: &BTreeMap<String, String>, volume: &PersistentVolume) -> bool {
