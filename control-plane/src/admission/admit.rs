@@ -181,6 +181,10 @@ impl AdmissionLookup for AdmissionContext {
         self.service_accounts.get(name).map(Arc::as_ref).cloned()
     }
 
+    fn namespace_label(&self, _namespace: &str, key: &str) -> Option<&str> {
+        self.namespace.as_ref()?.labels.get(key).map(String::as_str)
+    }
+
     fn pod_security(&self, _namespace: &str) -> PodSecurityPolicy {
         self.pod_security
     }

@@ -10,6 +10,7 @@
 mod certificate_subject;
 mod claim_resize;
 mod cluster_network;
+mod device_admin_access;
 mod ingress_class;
 mod lifecycle;
 mod limit_ranger;
@@ -71,6 +72,7 @@ pub static PLUGINS: &[&dyn AdmissionPlugin] = &[
     &CertificateSubjectRestriction,
     &PersistentVolumeClaimResize,
     &cluster_network::ClusterNetwork,
+    &device_admin_access::DeviceAdminAccess,
     &PodSecurity,
 ];
 
@@ -141,6 +143,10 @@ pub trait AdmissionLookup {
     }
     /// Returns a service account.
     fn service_account(&self, namespace: &str, name: &str) -> Option<PodAccount>;
+    /// Returns the value of a label of a namespace.
+    fn namespace_label(&self, _namespace: &str, _key: &str) -> Option<&str> {
+        None
+    }
     /// Returns the standards for the pods of a namespace.
     fn pod_security(&self, _namespace: &str) -> PodSecurityPolicy {
         PodSecurityPolicy::default()

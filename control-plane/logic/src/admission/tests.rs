@@ -978,3 +978,16 @@ fn claims_stay_within_limit_ranges() {
         )
     );
 }
+
+#[test]
+fn admin_access_to_devices_needs_the_label_of_the_namespace() {
+    for is_admin in [false, true] {
+        let claim = json!({
+            "metadata": {"name": "a", "namespace": "shop"},
+            "spec": {"devices": {"requests": [{"name": "a", "exactly": {"adminAccess": is_admin}}]}},
+        });
+        let claim: ResourceClaim = decode_value(&claim).unwrap().value;
+        assert_eq!(refusal(Operation::Create, &claim).is_some(), is_admin);
+        assert_eq!(refusal(Operation::Delete, &claim), None);
+    }
+}

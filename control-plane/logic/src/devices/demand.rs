@@ -25,15 +25,12 @@ use super::{
 use crate::{
     deadline::Deadline,
     expressions::devices::{DeviceSelector, DeviceValue, qualified},
-    facts::{owners, tolerations},
+    facts::{device_claims::ADMIN_ACCESS, owners, tolerations},
     kind::metadata_of,
     object::ObjectKey,
     validation::quantities::amount,
     world::World,
 };
-
-/// Label of namespaces whose claims can have devices besides other claims.
-const ADMIN_ACCESS: &str = "resource.kubernetes.io/admin-access";
 
 static NO_DEVICES: LazyLock<DeviceClaim> = LazyLock::new(DeviceClaim::default);
 

@@ -12,6 +12,8 @@ use crate::kind::metadata_of;
 
 /// Annotation of a claim that was made for a pod, with its name within the pod.
 pub const NAME_IN_POD: &str = "resource.kubernetes.io/pod-claim-name";
+/// Label of namespaces whose claims can have devices besides other claims.
+pub const ADMIN_ACCESS: &str = "resource.kubernetes.io/admin-access";
 /// Finalizer that keeps a claim with devices.
 pub const PROTECTION: &str = "resource.kubernetes.io/delete-protection";
 
