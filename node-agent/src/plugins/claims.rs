@@ -76,12 +76,13 @@ struct Record {
     allocated: BTreeSet<[String; 3]>,
     /// Uids of the pods that use it.
     pods: BTreeSet<String>,
-    /// `None` until all drivers have prepared it.
+    /// `None` until all drivers have prepared it. Each agent asks them again, because a reboot undoes their work.
+    #[serde(skip)]
     devices: Option<Vec<Prepared>>,
 }
 
 /// A prepared device.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Prepared {
     /// Requests of the claim that it belongs to; all if empty.
     requests: Vec<String>,
@@ -277,7 +278,6 @@ impl Claims {
         if let Some(record) = self.state().records.get_mut(&meta.uid) {
             record.devices = Some(prepared);
         }
-        self.save().await?;
         Ok(meta.uid)
     }
 
@@ -301,6 +301,9 @@ impl Claims {
                 let has_others = record.pods.iter().any(|pod| !pods.contains(pod));
                 if has_others {
                     record.pods.retain(|pod| !pods.contains(pod));
+                } else {
+                    // A release that fails can have undone a part.
+                    record.devices = None;
                 }
                 (!has_others).then(|| (uid.clone(), record.clone()))
             });
@@ -503,7 +506,7 @@ mod tests {
             ["example.com/gpu=any/small"]
         );
 
-        // The next agent knows what was prepared.
+        // The next agent knows the claim's pods, and prepares it again.
         let claims = Claims::open(&directory, Changes::default());
         claims.register(&info(VERSION), &socket).unwrap();
         assert_eq!(devices(&claims, "two", "").await.unwrap().len(), 2);
@@ -515,7 +518,10 @@ mod tests {
         assert!(provided.await.unwrap_err().contains("not given back yet"));
         claims.release(&["two".to_owned()]).await;
         assert!(claims.holders().is_empty());
-        assert_eq!(*recorder.0.lock().unwrap(), ["prepare shared", "take back shared"]);
+        assert_eq!(
+            *recorder.0.lock().unwrap(),
+            ["prepare shared", "prepare shared", "take back shared"]
+        );
         server.abort();
     }
 }
