@@ -172,10 +172,11 @@ pub(super) fn prune(
         return Ok(all);
     }
     let disk = Disk::of(directory).map_err(|error| BackupProblem::of_file("measure", directory, &error))?;
-    // The newest backup does not count. A large one would leave no room for the log.
-    let newest_bytes = plan::backups(&all).pop().map_or(0, |file| file.bytes);
+    // A cluster's newest backup does not count. A large one would leave no room for the log.
+    let newest = plan::newest_of_each(plan::backups(&all));
+    let newest_bytes: u64 = newest.iter().map(|file| file.bytes).sum();
     let used_bytes = all.iter().map(|file| file.bytes).sum::<u64>() - newest_bytes;
-    let evicted = plan::evicted(&all, disk.excess(used_bytes));
+    let evicted = plan::evicted(&all, cluster, disk.excess(used_bytes));
     if evicted.is_empty() {
         return Ok(all);
     }

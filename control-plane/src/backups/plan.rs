@@ -2,7 +2,10 @@
 //!
 //! Unless a function says otherwise, all `files` belong to one cluster.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use trireme_proto::v1::{BackupPlace, BackupReport, BackupSchedule, KeptBackup};
 use trireme_store::Member;
@@ -133,15 +136,23 @@ pub(super) fn expired<'f>(files: &'f [KeptFile], schedule: &BackupSchedule) -> V
     files.iter().filter(is_expired).collect()
 }
 
-/// Returns old files that make `bytes` free. The newest backup and the newest verified one always stay. `files` may include
-/// those of other clusters.
+/// Returns the last of the sorted `backups` for each cluster. Indexes of different clusters say nothing about age.
+pub(super) fn newest_of_each<'f>(backups: impl IntoIterator<Item = &'f KeptFile>) -> Vec<&'f KeptFile> {
+    let newest: BTreeMap<_, _> = backups.into_iter().map(|file| (&file.cluster, file)).collect();
+    newest.into_values().collect()
+}
+
+/// Returns old files that make `bytes` free. `files` may include those of other clusters than `own`, which go first. Each
+/// cluster's newest backup and its newest verified one always stay.
 ///
 /// The kind of files that uses more space gives way. So a flood of writes cannot displace all older backups with its log.
-pub(super) fn evicted(files: &[KeptFile], bytes: u64) -> Vec<&KeptFile> {
-    let (mut old, log) = (backups(files), segments(files));
-    let verified = old.iter().rfind(|file| file.content == Content::Verified).copied();
-    old.pop();
-    old.retain(|file| Some(*file) != verified);
+pub(super) fn evicted<'f>(files: &'f [KeptFile], own: &str, bytes: u64) -> Vec<&'f KeptFile> {
+    let (mut old, mut log) = (backups(files), segments(files));
+    let verified = old.iter().copied().filter(|file| file.content == Content::Verified);
+    let kept = [newest_of_each(verified), newest_of_each(backups(files))].concat();
+    old.retain(|file| !kept.contains(file));
+    old.sort_by_key(|file| file.cluster == own);
+    log.sort_by_key(|file| file.cluster == own);
     let mut kinds = [old, log].map(|kind| (kind.iter().map(|file| file.bytes).sum::<u64>(), kind.into_iter()));
     let (mut chosen, mut freed) = (Vec::new(), 0);
     while freed < bytes {

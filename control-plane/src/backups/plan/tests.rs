@@ -108,7 +108,7 @@ fn unverified_backups_do_not_displace_verified_ones() {
     };
     let files = [backup(0, 1), unverified(5, 2), unverified(10, 3)];
     assert_eq!(minutes(expired(&files, &schedule)), [5]);
-    assert_eq!(minutes(evicted(&files, u64::MAX)), [5]);
+    assert_eq!(minutes(evicted(&files, "c", u64::MAX)), [5]);
 }
 
 #[test]
@@ -158,11 +158,26 @@ fn a_small_number_of_backups_does_not_shorten_the_log() {
 #[test]
 fn the_larger_kind_of_files_gives_way() {
     let mut files = vec![backup(0, 10), backup(1, 20), backup(2, 30), segment(3, 31, 40)];
-    assert!(evicted(&files, 0).is_empty());
-    assert_eq!(minutes(evicted(&files, 10)), [0]);
+    assert!(evicted(&files, "c", 0).is_empty());
+    assert_eq!(minutes(evicted(&files, "c", 10)), [0]);
     files.extend([segment(4, 41, 50), segment(5, 51, 60), segment(6, 61, 70)]);
-    assert_eq!(minutes(evicted(&files, 11)), [3, 4]);
-    assert_eq!(minutes(evicted(&files, u64::MAX)), [3, 4, 0, 5, 1, 6]);
+    assert_eq!(minutes(evicted(&files, "c", 11)), [3, 4]);
+    assert_eq!(minutes(evicted(&files, "c", u64::MAX)), [3, 4, 0, 5, 1, 6]);
+}
+
+#[test]
+fn an_earlier_cluster_does_not_displace_new_backups() {
+    let earlier = |file| KeptFile {
+        cluster: "b".to_owned(),
+        ..file
+    };
+    let files = [
+        earlier(backup(0, 800)),
+        earlier(backup(1, 900)),
+        backup(2, 10),
+        backup(3, 20),
+    ];
+    assert_eq!(minutes(evicted(&files, "c", u64::MAX)), [0, 2]);
 }
 
 #[test]
