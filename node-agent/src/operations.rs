@@ -75,7 +75,7 @@ pub(crate) struct Order {
     pub(crate) journal: Option<PodJournal>,
     pub(crate) turn: SaveTurn,
     pub(crate) operation: Option<Operation>,
-    pub(crate) pod: Option<Pod>,
+    pub(crate) pod: Option<Arc<Pod>>,
     pub(crate) references: Arc<References>,
     pub(crate) pod_addresses: Vec<IpAddr>,
     /// Containers that may have to be stopped.

@@ -26,7 +26,7 @@ use trireme_proto::api::core::v1::{Container, Pod, PodStatus};
 pub(in crate::agent) struct PodState {
     pub(in crate::agent) identity: PodIdentity,
     /// Latest version of the object, with the resources that the node has granted.
-    pub(in crate::agent) pod: Option<Pod>,
+    pub(in crate::agent) pod: Option<Arc<Pod>>,
     /// Resources that the object asks for, if the node has not granted them.
     pub(in crate::agent) wants: Option<Grants>,
     /// The cluster has assigned it to this node.
@@ -123,9 +123,9 @@ impl PodState {
         self.probed = probed.collect();
         let have_changed = self
             .pod
-            .as_ref()
+            .as_deref()
             .is_some_and(|before| shown_fields(before) != shown_fields(&pod));
-        self.pod = Some(pod);
+        self.pod = Some(Arc::new(pod));
         if have_changed {
             self.refresh_volumes();
         }
@@ -141,7 +141,7 @@ impl PodState {
 
     /// Gives the pod what its object asks for. The pod machine changes its containers.
     pub(in crate::agent) fn grant(&mut self, grants: Grants) {
-        if let Some(pod) = &mut self.pod {
+        if let Some(pod) = self.pod.as_mut().map(Arc::make_mut) {
             resize::put(&grants, pod.spec.get_or_insert_default());
         }
         resize::grant(&mut self.observed.journal, &self.observed.containers, grants);
@@ -162,7 +162,7 @@ impl PodState {
 
     /// Creation time of the object, in seconds since 1970.
     pub(in crate::agent) fn created_at(&self) -> i64 {
-        let meta = self.pod.as_ref().and_then(|pod| pod.metadata.as_ref());
+        let meta = self.pod.as_deref().and_then(|pod| pod.metadata.as_ref());
         let created = meta.and_then(|meta| meta.creation_timestamp.as_ref());
         created.map_or(0, |created| created.seconds)
     }
@@ -210,7 +210,7 @@ impl PodState {
     }
 
     fn is_deleted(&self) -> bool {
-        let meta = self.pod.as_ref().and_then(|pod| pod.metadata.as_ref());
+        let meta = self.pod.as_deref().and_then(|pod| pod.metadata.as_ref());
         meta.is_some_and(|meta| meta.deletion_timestamp.is_some())
     }
 
@@ -225,10 +225,10 @@ impl PodState {
             // Stop nothing before the first complete assignment set. Manifests are known from the start.
             (false, false) if !self.observed.journal.is_static => Goal::Run,
             (false, true) if !self.observed.journal.is_static => Goal::End {
-                grace_seconds: grace_seconds(self.pod.as_ref()).min(limits::REMOVED_GRACE_MAX_SECONDS),
+                grace_seconds: grace_seconds(self.pod.as_deref()).min(limits::REMOVED_GRACE_MAX_SECONDS),
             },
             _ => Goal::End {
-                grace_seconds: grace_seconds(self.pod.as_ref()),
+                grace_seconds: grace_seconds(self.pod.as_deref()),
             },
         }
     }
@@ -240,12 +240,12 @@ impl PodState {
         let is_over = observed.ended_by_node.is_some() || observed.journal.finished.is_some();
         let seconds = match self.goal(is_world_complete) {
             Goal::End { grace_seconds } => grace_seconds,
-            Goal::Run if is_over => grace_seconds(self.pod.as_ref()),
+            Goal::Run if is_over => grace_seconds(self.pod.as_deref()),
             Goal::Run => return false,
         };
         let began = observed.journal.termination.map_or(now, |end| end.requested_at);
         let kill_at = began.plus(allowed_grace(observed, seconds));
-        let specs = self.pod.iter().map(spec_of);
+        let specs = self.pod.iter().map(|pod| spec_of(pod));
         let has_start_hook = specs
             .flat_map(|spec| spec.containers.iter().chain(&spec.init_containers))
             .filter_map(|container| container.lifecycle.as_ref())
@@ -354,7 +354,7 @@ impl PodState {
     }
 
     fn restarts_for_resources(&self, info: &ContainerInfo) -> bool {
-        let spec = self.pod.iter().map(spec_of);
+        let spec = self.pod.iter().map(|pod| spec_of(pod));
         let mut containers = spec.flat_map(|spec| spec.containers.iter().chain(&spec.init_containers));
         let container = containers.find(|container| container.name == info.name);
         container.is_some_and(|container| resize::must_restart(&self.observed.journal, container, info))
@@ -468,7 +468,7 @@ impl PodState {
     pub(in crate::agent) fn probe_address(&self, host: Option<IpAddr>) -> Option<IpAddr> {
         let mut sandboxes = self.observed.sandboxes.iter();
         let ready = sandboxes.find(|sandbox| sandbox.state == SandboxState::Ready)?;
-        if self.pod.as_ref().is_some_and(|pod| spec_of(pod).host_network) {
+        if self.pod.as_deref().is_some_and(|pod| spec_of(pod).host_network) {
             return host;
         }
         let reported = || self.observed.last_status.as_ref()?.pod_ip.parse().ok();
@@ -718,7 +718,11 @@ mod tests {
         ];
         for cause in causes {
             let mut state = adopted(&Container::default(), "c");
-            state.pod.as_mut().unwrap().spec.as_mut().unwrap().init_containers = vec![sidecar.clone()];
+            Arc::make_mut(state.pod.as_mut().unwrap())
+                .spec
+                .as_mut()
+                .unwrap()
+                .init_containers = vec![sidecar.clone()];
             let busy = Busy {
                 operation: Some(Operation::StartContainer {
                     container_id: "c".to_owned(),
@@ -740,7 +744,7 @@ mod tests {
     #[test]
     fn a_pod_that_is_deleted_by_force_ends_soon_and_can_be_evicted() {
         let mut state = adopted(&Container::default(), "c");
-        let spec = state.pod.as_mut().unwrap().spec.as_mut().unwrap();
+        let spec = Arc::make_mut(state.pod.as_mut().unwrap()).spec.as_mut().unwrap();
         spec.termination_grace_period_seconds = Some(3_600);
         state.is_assigned = false;
         let grace_seconds = limits::REMOVED_GRACE_MAX_SECONDS;

@@ -42,7 +42,7 @@ pub(crate) type Targets = BTreeMap<String, Target>;
 
 impl Order {
     pub(super) fn container(&self, name: &str) -> Option<&Container> {
-        let spec = spec_of(self.pod.as_ref()?);
+        let spec = spec_of(self.pod.as_deref()?);
         let mut all = spec.containers.iter().chain(&spec.init_containers);
         all.find(|container| container.name == name)
     }
@@ -109,7 +109,7 @@ impl OperationContext {
 
     /// Gives the container the devices that it asks for.
     async fn provide_devices(&self, order: &Order, container: &mut ContainerConfig) -> Result<(), OrderFailure> {
-        let (Some(pod), Some(wanted)) = (&order.pod, order.container(&container.name)) else {
+        let (Some(pod), Some(wanted)) = (order.pod.as_deref(), order.container(&container.name)) else {
             return Ok(());
         };
         let claimed = self
@@ -132,7 +132,7 @@ impl OperationContext {
 
     /// Waits until the pod's network policies are in force: its first packet must already obey them.
     async fn await_policies(&self, order: &Order) -> Result<(), OrderFailure> {
-        let Some(pod) = order.pod.as_ref().filter(|pod| !spec_of(pod).host_network) else {
+        let Some(pod) = order.pod.as_deref().filter(|pod| !spec_of(pod).host_network) else {
             return Ok(());
         };
         // A resource version is the store's revision at which the object changed last.
@@ -221,7 +221,7 @@ impl OperationContext {
                 .as_ref()
         };
         let of_pod = || {
-            spec_of(order.pod.as_ref()?)
+            spec_of(order.pod.as_deref()?)
                 .security_context
                 .as_ref()?
                 .se_linux_options
@@ -319,7 +319,7 @@ impl OperationContext {
             name,
             PodEvent::normal("Killing", "FailedPostStartHook".to_owned()),
         );
-        let seconds = u64::try_from(grace_seconds(order.pod.as_ref())).unwrap_or(0);
+        let seconds = u64::try_from(grace_seconds(order.pod.as_deref())).unwrap_or(0);
         let stopped = self.runtime.stop_container(id, Duration::from_secs(seconds)).await;
         stopped.map_err(of_runtime("KillContainerError"))?;
         Err(failure("PostStartHookError", message))
@@ -436,11 +436,11 @@ impl OperationContext {
 
     async fn make_mount_places(&self, order: &Order, container: &ContainerConfig) -> Result<(), OrderFailure> {
         let can_nest = self.node.mounts_volumes() && container.mounts.len() > 1;
-        let Some(pod) = order.pod.as_ref().filter(|_| can_nest) else {
+        let Some(pod) = order.pod.clone().filter(|_| can_nest) else {
             return Ok(());
         };
-        let (spec, mounts) = (spec_of(pod).clone(), container.mounts.clone());
-        let made = tokio::task::spawn_blocking(move || volume::nested::make_places(&spec, &mounts)).await;
+        let mounts = container.mounts.clone();
+        let made = tokio::task::spawn_blocking(move || volume::nested::make_places(spec_of(&pod), &mounts)).await;
         made.map_err(std::io::Error::other)
             .and_then(|made| made)
             .map_err(|error| {
@@ -451,12 +451,12 @@ impl OperationContext {
 
     /// Returns the pod's address for hooks.
     fn address_of(&self, order: &Order) -> Option<IpAddr> {
-        let pod = order.pod.as_ref()?;
+        let pod = order.pod.as_deref()?;
         self.node.addresses_of(pod, &order.pod_addresses).first().copied()
     }
 
     fn tell_of(&self, order: &Order, container: &str, event: PodEvent) {
-        let event = event.about(order.pod.as_ref(), container);
+        let event = event.about(order.pod.as_deref(), container);
         self.events.tell(&order.identity, event);
     }
 }

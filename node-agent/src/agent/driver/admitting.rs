@@ -12,7 +12,7 @@ impl Driver {
     /// Judges a pod before its first start. A pod that has started is never judged again, whatever has changed since.
     pub(super) fn admit(&mut self, uid: &str) {
         let Some(state) = self.pods.get(uid) else { return };
-        let Some(pod) = state.pod.as_ref().filter(|_| state.awaits_admission()) else {
+        let Some(pod) = state.pod.as_deref().filter(|_| state.awaits_admission()) else {
             return;
         };
         // The node needs its static pods, so it does not ask whether they fit.
@@ -28,7 +28,7 @@ impl Driver {
             .pods
             .iter()
             .filter(|(other, state)| *other != uid && state.takes_room());
-        let others: Vec<&Pod> = others.filter_map(|(_, state)| state.pod.as_ref()).collect();
+        let others: Vec<&Pod> = others.filter_map(|(_, state)| state.pod.as_deref()).collect();
         let refusal = admission::refusal(pod, &others, &self.facts_with_devices(), &self.conditions);
         if let Some(Refusal { reason, message }) = refusal {
             self.end_by_node(uid, EndedByNode::refused(&reason, message));
@@ -38,7 +38,7 @@ impl Driver {
     /// Gives a pod with users of its own a range of host ids, which it keeps until it is forgotten.
     pub(super) fn give_user_ids(&mut self, uid: &str) {
         let wants = |state: &PodState| {
-            state.observed.journal.user_ids.is_none() && state.pod.as_ref().is_some_and(user_namespace::is_wanted)
+            state.observed.journal.user_ids.is_none() && state.pod.as_deref().is_some_and(user_namespace::is_wanted)
         };
         if !self.pods.get(uid).is_some_and(wants) {
             return;

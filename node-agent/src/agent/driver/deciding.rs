@@ -96,7 +96,7 @@ impl Driver {
         let plan = machine::plan(&Input {
             identity: &state.identity,
             // Before the first complete assignment set, a pod known only to the runtime is observed but not stopped.
-            pod: state.pod.as_ref(),
+            pod: state.pod.as_deref(),
             goal,
             references: &self.world.references,
             node: &self.context.node,

@@ -100,7 +100,7 @@ impl Driver {
         let running = self.pods.iter().filter(|(_, state)| state.delays_shutdown());
         let running = running.map(|(uid, state)| RunningPod {
             uid: uid.clone(),
-            is_critical: state.pod.as_ref().is_some_and(is_critical),
+            is_critical: state.pod.as_deref().is_some_and(is_critical),
             is_ending: state.is_ending() || state.observed.ended_by_node.is_some(),
         });
         let running: Vec<RunningPod> = running.collect();

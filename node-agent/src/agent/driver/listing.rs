@@ -198,7 +198,7 @@ fn drop_old_sandboxes<'a>(pods: impl Iterator<Item = &'a mut PodState>) {
     let mut size_bytes = 0;
     for state in finished {
         let count = state.observed.sandboxes.len() + state.observed.containers.len();
-        size_bytes += count * limits::LISTED_ITEM_BYTES + state.pod.as_ref().map_or(0, annotation_bytes);
+        size_bytes += count * limits::LISTED_ITEM_BYTES + state.pod.as_deref().map_or(0, annotation_bytes);
         if size_bytes > limits::FINISHED_LISTED_MAX_BYTES {
             state.observed.drops_sandbox = true;
             state.is_dirty = true;

@@ -87,7 +87,7 @@ impl Driver {
             (&status.volumes_in_use, &status.capacity, &status.allocatable) != (&before.0, &before.1, &before.2)
         });
         let pods = self.pods.values().filter_map(|state| {
-            let spec = spec_of(state.pod.as_ref().filter(|_| state.is_assigned)?);
+            let spec = spec_of(state.pod.as_deref().filter(|_| state.is_assigned)?);
             let containers = spec.init_containers.iter().chain(&spec.containers);
             Some(KnownPod {
                 identity: state.identity.clone(),
@@ -153,7 +153,7 @@ impl Driver {
         self.republish_at = Instant::now() + limits::REPUBLISH_PERIOD;
         let references = &self.world.references;
         for state in self.pods.values_mut() {
-            let Some(pod) = state.pod.as_ref().filter(|_| state.is_assigned) else {
+            let Some(pod) = state.pod.as_deref().filter(|_| state.is_assigned) else {
                 continue;
             };
             if state.observed.volumes == VolumeObservation::Ready && must_republish(pod, &state.identity, references) {

@@ -88,8 +88,14 @@ impl Driver {
         self.count_volumes();
         let places = (&*self.world.references, &self.context.layout, &self.context.node.groups);
         let running = self.pods.values().filter(|state| state.is_evictable());
-        let files = running
-            .filter_map(|state| PodFiles::of(&state.identity, state.pod.as_ref()?, &state.observed.containers, places));
+        let files = running.filter_map(|state| {
+            PodFiles::of(
+                &state.identity,
+                state.pod.as_deref()?,
+                &state.observed.containers,
+                places,
+            )
+        });
         let files: Arc<Vec<PodFiles>> = Arc::new(files.collect());
         self.pod_files.send_replace(Arc::clone(&files));
         // A survey that starts while the node frees space must not lead to an eviction.
@@ -120,7 +126,7 @@ impl Driver {
     fn count_volumes(&self) {
         let (mut wanted, mut ready) = (0, 0);
         for state in self.pods.values().filter(|state| state.takes_room()) {
-            let count = state.pod.as_ref().map_or(0, |pod| spec_of(pod).volumes.len());
+            let count = state.pod.as_deref().map_or(0, |pod| spec_of(pod).volumes.len());
             wanted += count;
             if state.observed.volumes == VolumeObservation::Ready {
                 ready += count;
@@ -136,7 +142,7 @@ impl Driver {
         let mut has_evicted = false;
         for (uid, disk) in &survey.disks {
             let state = self.pods.get(uid).filter(|state| state.is_evictable());
-            let pod = state.and_then(|state| state.pod.as_ref());
+            let pod = state.and_then(|state| state.pod.as_deref());
             if let Some(message) = pod.and_then(|pod| storage::excess(pod, disk)) {
                 self.end_by_node(uid, EndedByNode::over_limit(message, limits::EVICTION_GRACE_SECONDS));
                 self.context.counts.evicted("ephemeralpodfs.limit");
@@ -398,7 +404,7 @@ fn pod_use(
     survey: &Survey,
     (measurement, groups): (&Measurement, &GroupNames),
 ) -> Option<PodUse> {
-    let pod = state.pod.as_ref()?;
+    let pod = state.pod.as_deref()?;
     let spec = spec_of(pod);
     let disk = survey.disks.get(&state.identity.uid);
     let signed = |amount: u64| i64::try_from(amount).unwrap_or(i64::MAX);

@@ -20,7 +20,7 @@ impl Driver {
     ) {
         let Some(state) = self.pods.get_mut(uid) else { return };
         state.probing.remove(&(container_id.to_owned(), kind));
-        let container = state.pod.as_ref().and_then(|pod| {
+        let container = state.pod.as_deref().and_then(|pod| {
             let spec = spec_of(pod);
             spec.containers
                 .iter()
@@ -38,7 +38,7 @@ impl Driver {
             }
         };
         if let Some((reason, message)) = told {
-            let event = PodEvent::warning(reason, message).about(state.pod.as_ref(), name);
+            let event = PodEvent::warning(reason, message).about(state.pod.as_deref(), name);
             self.context.events.tell(&state.identity, event);
         }
         let probes = state.probes.entry(container_id.to_owned()).or_default();

@@ -15,12 +15,12 @@ impl Driver {
     pub(super) fn resize(&mut self, uid: &str) {
         let state = self.pods.get(uid);
         let state = state.filter(|state| state.takes_room() && !state.is_ending());
-        let Some((pod, wants)) = state.and_then(|state| Some((state.pod.as_ref()?, state.wants.clone()?))) else {
+        let Some((pod, wants)) = state.and_then(|state| Some((state.pod.as_deref()?, state.wants.clone()?))) else {
             return;
         };
         let others = self.pods.iter();
         let others = others.filter(|(other, state)| *other != uid && state.takes_room());
-        let others: Vec<&Pod> = others.filter_map(|(_, state)| state.pod.as_ref()).collect();
+        let others: Vec<&Pod> = others.filter_map(|(_, state)| state.pod.as_deref()).collect();
         let mut wanted = spec_of(pod).clone();
         resize::put(&wants, &mut wanted);
         let refused = admission::resize_refusal(&wanted, spec_of(pod), &others, &self.context.node.allocatable);
@@ -40,7 +40,7 @@ impl Driver {
         let waiting = self.pods.iter().filter(|(_, state)| state.wants.is_some());
         let mut uids: Vec<_> = waiting
             .filter_map(|(uid, state)| {
-                let pod = state.pod.as_ref()?;
+                let pod = state.pod.as_deref()?;
                 Some((Reverse(priority(pod)), QosClass::of(spec_of(pod)), uid.clone()))
             })
             .collect();

@@ -68,7 +68,7 @@ fn open_address(state: &PodState, host: Option<IpAddr>, is_isolated: bool) -> Re
     let mut sandboxes = state.observed.sandboxes.iter();
     let sandbox = sandboxes.rfind(|sandbox| sandbox.state == SandboxState::Ready);
     let sandbox = sandbox.ok_or("the pod is not running")?;
-    let uses_host = state.pod.as_ref().is_some_and(|pod| spec_of(pod).host_network);
+    let uses_host = state.pod.as_deref().is_some_and(|pod| spec_of(pod).host_network);
     let address = if uses_host {
         host
     } else {
@@ -169,7 +169,7 @@ mod tests {
                 open_address(&state, Some(given), is_isolated).unwrap_err(),
                 "the pod is not running"
             );
-            state.pod = Some(Pod {
+            state.pod = Some(Arc::new(Pod {
                 spec: Some(PodSpec {
                     host_network: uses_host,
                     ..PodSpec::default()
@@ -180,7 +180,7 @@ mod tests {
                     ..PodStatus::default()
                 }),
                 ..Pod::default()
-            });
+            }));
             state.observed.sandboxes = vec![SandboxInfo {
                 id: "s".to_owned(),
                 pod: PodIdentity::default(),

@@ -41,7 +41,7 @@ impl Driver {
                 is_for_one_pod(volume) && others.any(|other| is_up(other) && may_use(other, volume))
             })
         };
-        let new = state.pod.iter().filter(|_| !is_up(state));
+        let new = state.pod.as_deref().into_iter().filter(|_| !is_up(state));
         let taken = new
             .flat_map(|pod| &spec_of(pod).volumes)
             .filter_map(|volume| persistent::claim_name(name, volume))

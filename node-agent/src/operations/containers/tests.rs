@@ -92,7 +92,7 @@ fn bench(post_start: Option<LifecycleHandler>, pre_stop: Option<LifecycleHandler
             journal: None,
             turn: SaveTurn::default(),
             operation: None,
-            pod: Some(pod),
+            pod: Some(Arc::new(pod)),
             references: Arc::default(),
             pod_addresses: Vec::new(),
             targets: Targets::new(),
@@ -191,7 +191,7 @@ async fn a_start_is_told_and_its_hook_runs() {
 async fn labels_that_are_not_applied_are_told() {
     for (level, is_told) in [("", false), ("s0:c1", true)] {
         let mut bench = bench(None, None);
-        let spec = bench.order.pod.as_mut().unwrap().spec.as_mut().unwrap();
+        let spec = Arc::make_mut(bench.order.pod.as_mut().unwrap()).spec.as_mut().unwrap();
         let security = spec.security_context.get_or_insert_default();
         level.clone_into(&mut security.se_linux_options.get_or_insert_default().level);
         bench.start().await.unwrap();
@@ -273,7 +273,7 @@ async fn sidecars_end_after_the_containers_that_need_them() {
         restart_policy: Some("Always".to_owned()),
         ..Container::default()
     };
-    let spec = bench.order.pod.as_mut().unwrap().spec.as_mut().unwrap();
+    let spec = Arc::make_mut(bench.order.pod.as_mut().unwrap()).spec.as_mut().unwrap();
     spec.init_containers = vec![sidecar("proxy"), sidecar("logs")];
     let runtime = Arc::clone(&bench.context.runtime);
     let sandbox = SandboxConfig::default();
@@ -333,7 +333,7 @@ async fn command_lines_and_sub_paths_can_name_variables_of_services_and_files() 
         key: "PLACE".to_owned(),
         optional: None,
     };
-    let spec = bench.order.pod.as_mut().unwrap().spec.as_mut().unwrap();
+    let spec = Arc::make_mut(bench.order.pod.as_mut().unwrap()).spec.as_mut().unwrap();
     let container = &mut spec.containers[0];
     container.args = vec!["--at=$(WEB_SERVICE_HOST)".to_owned()];
     container.env = vec![EnvVar {
@@ -490,7 +490,7 @@ async fn the_image_tells_whether_a_container_would_run_as_root() {
 #[tokio::test]
 async fn an_image_is_pulled_as_the_users_of_the_pull_secrets() {
     let mut bench = bench(None, None);
-    let pod = bench.order.pod.as_mut().unwrap().spec.as_mut().unwrap();
+    let pod = Arc::make_mut(bench.order.pod.as_mut().unwrap()).spec.as_mut().unwrap();
     pod.image_pull_secrets = ["ours", "missing"]
         .map(|name| LocalObjectReference { name: name.to_owned() })
         .into();

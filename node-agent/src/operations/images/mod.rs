@@ -128,7 +128,7 @@ impl OperationContext {
     fn keyring(&self, order: &Order) -> Keyring {
         let secrets = order
             .pod
-            .as_ref()
+            .as_deref()
             .map_or(&[][..], |pod| &spec_of(pod).image_pull_secrets);
         let (keyring, unusable) = read_secrets(&order.references, &order.identity.namespace, secrets);
         if !unusable.is_empty() {
@@ -144,13 +144,13 @@ impl OperationContext {
 
     /// Creates an event about an image, attached to the first container that uses it.
     fn tell_of_image(&self, order: &Order, image: &str, event: PodEvent) {
-        let container = order.pod.as_ref().and_then(|pod| {
+        let container = order.pod.as_deref().and_then(|pod| {
             let spec = spec_of(pod);
             let mut all = spec.init_containers.iter().chain(&spec.containers);
             all.find(|container| container.image == image)
         });
         let event = match container {
-            Some(container) => event.about(order.pod.as_ref(), &container.name),
+            Some(container) => event.about(order.pod.as_deref(), &container.name),
             None => event,
         };
         self.events.tell(&order.identity, event);
