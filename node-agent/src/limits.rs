@@ -273,6 +273,11 @@ pub(crate) const STREAMS_MAX: usize = 1_024;
 pub(crate) const STREAMS_PER_FREE_SLOT: usize = 3;
 /// Maximum number of frames that wait in one direction of a stream.
 pub(crate) const STREAM_FRAMES_WAITING_MAX: usize = 4;
+/// Maximum size of the commands that users run in one namespace at the same time, in bytes. Each counts with its container's
+/// verbose status, which usually has some tens of kilobytes.
+pub(crate) const COMMANDS_PER_NAMESPACE_MAX_BYTES: usize = 32 * 1024 * 1024;
+/// Time for which a command waits at that limit.
+pub(crate) const COMMAND_ROOM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a runtime to open a stream.
 pub(crate) const STREAM_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 

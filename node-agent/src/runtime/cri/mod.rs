@@ -4,6 +4,7 @@
 //! listing a hundred pods takes two calls.
 
 mod attaches;
+mod command_room;
 mod commands;
 mod messages;
 mod piped;
@@ -24,6 +25,7 @@ use crate::cgroups::GroupDriver;
 use crate::convert::quantity_value;
 use crate::image::RegistryCredentials;
 use crate::limits;
+use crate::per_namespace::PerNamespace;
 use crate::pod::containers::may_run;
 use crate::pod::resources::MILLI_PER_UNIT;
 use async_trait::async_trait;
@@ -80,6 +82,8 @@ pub struct CriRuntime {
     attached: Slots,
     /// Slots for verbose statuses of containers.
     described: Slots,
+    /// Bytes that are left for the commands of users.
+    command_room: PerNamespace<tokio::sync::Semaphore>,
     user_files: Arc<UserFiles>,
     /// `None` for a runtime that the agent has not started: its layers can belong to other programs.
     own: Option<OwnContainerd>,
@@ -95,6 +99,8 @@ struct OwnContainerd {
 #[derive(Default)]
 struct Known {
     containers: BTreeMap<String, (i32, cri::ContainerStatus)>,
+    /// Sizes of the verbose statuses of containers.
+    description_bytes: BTreeMap<String, usize>,
     /// Addresses of sandboxes.
     sandboxes: BTreeMap<String, Vec<IpAddr>>,
     /// Items whose status the runtime could not provide, with the time of the next attempt.
@@ -145,6 +151,7 @@ impl CriRuntime {
             buffered: Slots::new(limits::BUFFERED_COMMANDS_PER_NAMESPACE_MAX),
             attached: Slots::new(limits::ATTACHES_PER_NAMESPACE_MAX),
             described: Slots::new(limits::VERBOSE_STATUSES_PER_NAMESPACE_MAX),
+            command_room: PerNamespace::default(),
             user_files: UserFiles::new(socket.to_owned(), checks),
             own: None,
         }
@@ -321,6 +328,7 @@ impl CriRuntime {
         let mut known = self.known();
         known.sandboxes.retain(|id, _| listed.contains(id));
         known.containers.retain(|id, _| listed.contains(id));
+        known.description_bytes.retain(|id, _| listed.contains(id));
         known.unanswered.retain(|id, _| listed.contains(id));
     }
 

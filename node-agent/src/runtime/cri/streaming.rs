@@ -5,7 +5,7 @@
 
 use super::super::stream::{Frame, StreamEnds, StreamRun, StreamTo, data, exited, failed, is_end_of_input};
 use super::super::{ExecOutcome, Runtime as _, RuntimeError};
-use super::{CriRuntime, attaches, call, call_within};
+use super::{CriRuntime, attaches, call, call_within, command_room};
 use crate::limits;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -427,8 +427,9 @@ impl CriRuntime {
                 command: words,
                 streams,
             } => {
+                let room = self.room_for_command(container_id).await?;
                 if let Some(command) = self.piped_command(container_id, words, streams).await? {
-                    return Ok(command.start(*streams, ends));
+                    return Ok(command_room::hold(command.start(*streams, ends), room));
                 }
                 let request = cri::ExecRequest {
                     container_id: container_id.clone(),
@@ -439,7 +440,8 @@ impl CriRuntime {
                     stderr: streams.stderr && !streams.tty,
                 };
                 let answer = call_within("running a command", limits::STREAM_OPEN_TIMEOUT, runtime.exec(request));
-                command(&answer.await?.url, streams, ends, Idle::Expires).await
+                let run = command(&answer.await?.url, streams, ends, Idle::Expires).await?;
+                Ok(command_room::hold(run, room))
             }
             StreamTo::Container { container_id, streams } => {
                 let version = self.version().await?;
