@@ -8,6 +8,7 @@ use prost::Message as _;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::SystemTime;
 use trireme_proto::api::core::v1::{Pod, Toleration};
 
@@ -20,10 +21,11 @@ const NAMESPACE_DEFAULT: &str = "default";
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
 /// Returns a pod of the cluster as the node sees it. Its author cannot pass it off as a static pod, which is never evicted.
-pub(crate) fn of_cluster(pod: &Pod) -> Pod {
-    let mut pod = pod.clone();
-    if let Some(source) = pod.metadata.as_mut().and_then(|meta| meta.annotations.get_mut(SOURCE)) {
-        "api".clone_into(source);
+pub(crate) fn of_cluster(pod: &Arc<Pod>) -> Arc<Pod> {
+    let mut pod = Arc::clone(pod);
+    if pod.metadata.iter().any(|meta| meta.annotations.contains_key(SOURCE)) {
+        let meta = Arc::make_mut(&mut pod).metadata.get_or_insert_default();
+        meta.annotations.insert(SOURCE.to_owned(), "api".to_owned());
     }
     pod
 }
@@ -322,6 +324,6 @@ mod tests {
         let annotations = &mut pod.metadata.get_or_insert_default().annotations;
         annotations.insert(SOURCE.to_owned(), "file".to_owned());
         assert!(crate::pod::resources::is_critical(&pod));
-        assert!(!crate::pod::resources::is_critical(&of_cluster(&pod)));
+        assert!(!crate::pod::resources::is_critical(&of_cluster(&Arc::new(pod.clone()))));
     }
 }

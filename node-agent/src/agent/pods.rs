@@ -102,13 +102,13 @@ impl PodState {
     }
 
     /// Takes a new version of the object. Its resources count when the node has granted them.
-    pub(in crate::agent) fn take_object(&mut self, mut pod: Pod) {
+    pub(in crate::agent) fn take_object(&mut self, pod: impl Into<Arc<Pod>>) {
+        let mut pod: Arc<Pod> = pod.into();
         let granted = &self.observed.journal.granted;
-        let spec = pod.spec.get_or_insert_default();
-        let wants = resize::wanted(spec);
+        let wants = resize::wanted(spec_of(&pod));
         let is_other = resize::differ(granted, &wants);
         if is_other {
-            resize::put(granted, spec);
+            resize::put(granted, Arc::make_mut(&mut pod).spec.get_or_insert_default());
         } else {
             self.observed.resize_refused = None;
         }
@@ -118,6 +118,7 @@ impl PodState {
                 || container.readiness_probe.is_some()
                 || container.startup_probe.is_some()
         };
+        let spec = spec_of(&pod);
         let probed = spec.containers.iter().chain(&spec.init_containers).filter(has_probe);
         let probed = probed.map(|container| (container.name.clone(), Arc::new(container.clone())));
         self.probed = probed.collect();
@@ -125,7 +126,7 @@ impl PodState {
             .pod
             .as_deref()
             .is_some_and(|before| shown_fields(before) != shown_fields(&pod));
-        self.pod = Some(Arc::new(pod));
+        self.pod = Some(pod);
         if have_changed {
             self.refresh_volumes();
         }

@@ -13,7 +13,7 @@ use trireme_proto::v1::AssignedKind;
 #[derive(Debug, Default)]
 pub(in crate::agent) struct World {
     /// By uid.
-    pub(in crate::agent) pods: BTreeMap<String, Pod>,
+    pub(in crate::agent) pods: BTreeMap<String, Arc<Pod>>,
     pub(in crate::agent) references: Arc<References>,
     /// Deleted volumes whose directories must be removed, by name.
     pub(in crate::agent) removed_volumes: BTreeMap<String, Arc<PersistentVolume>>,
@@ -68,7 +68,7 @@ impl World {
         for pod in change.pods {
             let uid = pod.metadata.as_ref().map(|meta| meta.uid.clone()).unwrap_or_default();
             touched.pods.insert(uid.clone());
-            self.pods.insert(uid, pod);
+            self.pods.insert(uid, Arc::new(pod));
         }
         for map in change.config_maps {
             let key = key(map.metadata.as_ref());

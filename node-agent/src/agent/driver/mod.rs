@@ -432,7 +432,7 @@ impl Driver {
 
     /// Updates one pod's state from the assignments.
     fn take_object(&mut self, uid: &str) {
-        if self.world.pods.get(uid).is_some_and(is_mirror) {
+        if self.world.pods.get(uid).is_some_and(|pod| is_mirror(pod)) {
             return;
         }
         let Some(pod) = self.world.pods.get(uid) else {

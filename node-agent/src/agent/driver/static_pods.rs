@@ -95,7 +95,12 @@ impl Driver {
         if !self.world.is_complete || !std::mem::take(&mut self.static_pods.is_stale) {
             return;
         }
-        let mirrors = self.world.pods.values().filter(|pod| static_pods::is_mirror(pod));
+        let mirrors = self
+            .world
+            .pods
+            .values()
+            .map(|pod| &**pod)
+            .filter(|pod| static_pods::is_mirror(pod));
         let mirrors: Vec<&Pod> = mirrors.collect();
         let (shown, changes) = static_pods::compare(&self.static_pods.manifests.pods, &mirrors);
         for (uid, state) in &mut self.pods {
