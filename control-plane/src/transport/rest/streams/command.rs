@@ -54,7 +54,9 @@ impl SpdyVersion {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Size {
+    #[serde(alias = "width")]
     width: u16,
+    #[serde(alias = "height")]
     height: u16,
 }
 
