@@ -8,7 +8,7 @@
 mod batches;
 mod effects;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trireme_proto::api::{
     certificates::v1::CertificateSigningRequest,
@@ -186,6 +186,31 @@ pub(crate) fn copy_bytes(object: &dyn Object) -> usize {
     encoded.len().max(structure / STRUCTURE_BYTES_A_BYTE)
 }
 
+/// Ends after the first [`WRITTEN_PER_RECONCILE_BYTES`], so that further objects are not even copied: those of one namespace can
+/// take half of the memory. If it ends early, [`Outcome::limit_size`] drops all later writes of the reconcile.
+pub(crate) fn within_size(writes: impl IntoIterator<Item = Write>) -> impl Iterator<Item = Write> {
+    let mut size_bytes = 0;
+    writes.into_iter().take_while(move |write| {
+        let has_room = size_bytes < WRITTEN_PER_RECONCILE_BYTES;
+        size_bytes += write.object().map_or(0, copy_bytes);
+        has_room
+    })
+}
+
+/// Returns a filter that passes the first [`WRITTEN_PER_RECONCILE_BYTES`] of each namespace. So objects that take no write hold
+/// back none of other namespaces.
+pub(crate) fn room_for_copies<K: Kind>() -> impl FnMut(&K) -> bool {
+    let mut sizes: BTreeMap<String, usize> = BTreeMap::new();
+    move |object: &K| {
+        let size_bytes = sizes.entry(metadata_of(object).namespace.clone()).or_default();
+        let has_room = *size_bytes < WRITTEN_PER_RECONCILE_BYTES;
+        if has_room {
+            *size_bytes += copy_bytes(object);
+        }
+        has_room
+    }
+}
+
 impl Outcome {
     /// Drops the writes after the first [`WRITTEN_PER_RECONCILE_BYTES`]; the next reconcile decides them again. Otherwise many
     /// owners of the same large objects would each hold copies of all of them.
@@ -194,14 +219,7 @@ impl Outcome {
         if self.outlasts_refusals || self.writes.len() < 2 {
             return;
         }
-        let mut size_bytes = 0;
-        self.writes.retain(|write| {
-            if size_bytes >= WRITTEN_PER_RECONCILE_BYTES {
-                return false;
-            }
-            size_bytes += write.object().map_or(0, copy_bytes);
-            true
-        });
+        self.writes = within_size(std::mem::take(&mut self.writes)).collect();
     }
 
     /// Keeps only the writes of statuses. They are true even if other writes were refused.
@@ -356,6 +374,19 @@ pub enum EventType {
 mod tests {
     use super::*;
     use crate::testing::mk_pod;
+
+    #[test]
+    fn copying_ends_at_the_limit() {
+        let mut pod = mk_pod("default", "large");
+        pod.spec.get_or_insert_default().hostname = "x".repeat(WRITTEN_PER_RECONCILE_BYTES / 2);
+        let writes = (0..9).map(|number| {
+            assert!(number < 3, "a needless copy");
+            Write::Update(Box::new(pod.clone()))
+        });
+        assert_eq!(within_size(writes).count(), 2);
+        let pods = [&pod, &pod, &pod, &mk_pod("other", "small")];
+        assert_eq!(pods.map(room_for_copies::<Pod>()), [true, true, false, true]);
+    }
 
     #[test]
     fn large_writes_are_left_to_the_next_reconcile() {

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use trireme_proto::api::meta::v1::OwnerReference;
 
 use crate::{
-    controller::{Context, Controller, EventRecord, EventType, Outcome, Refusal, Write},
+    controller::{Context, Controller, EventRecord, EventType, Outcome, Refusal, Write, within_size},
     limits::{OWNER_CIRCLE_OBJECTS, WRITES_PER_RECONCILE},
     object::{Object, ObjectKey},
     world::{Change, World},
@@ -182,8 +182,9 @@ fn owns_itself(world: &World, object: &dyn Object) -> bool {
 /// Handles the dependents whose reference to the owner has no object.
 fn collect(world: &World, key: &ObjectKey, outcome: &mut Outcome) {
     let uid = key.name.as_str();
+    let mut abandoned: Vec<&dyn Object> = Vec::new();
     for dependent in world.owned_by(uid).filter(|dependent| covers(key, &***dependent)) {
-        if outcome.writes.len() >= WRITES_PER_RECONCILE {
+        if abandoned.len() >= WRITES_PER_RECONCILE {
             break;
         }
         let references = &dependent.metadata().owner_references;
@@ -199,18 +200,29 @@ fn collect(world: &World, key: &ObjectKey, outcome: &mut Outcome) {
         if state == Owner::Misplaced || (state == Owner::Gone && is_elsewhere()) {
             outcome.events.push(invalid_namespace(&**dependent, owner));
         }
-        if state == Owner::Gone {
-            release_or_delete(world, &**dependent, outcome);
+        if state == Owner::Gone && is_unhandled(world, &**dependent) {
+            abandoned.push(&**dependent);
         }
     }
+    let writes = abandoned
+        .into_iter()
+        .flat_map(|dependent| release_or_delete(world, dependent));
+    outcome.writes.extend(within_size(writes));
+}
+
+/// True unless the dependent is being deleted and no owner keeps it.
+fn is_unhandled(world: &World, dependent: &dyn Object) -> bool {
+    let meta = dependent.metadata();
+    meta.deletion_timestamp.is_none() || meta.owner_references.iter().any(|owner| keeps(owner, dependent, world))
 }
 
 /// Removes references to owners that are deleted or waiting if another owner keeps the dependent. Otherwise deletes it.
-fn release_or_delete(world: &World, dependent: &dyn Object, outcome: &mut Outcome) {
+fn release_or_delete(world: &World, dependent: &dyn Object) -> Vec<Write> {
+    let mut writes = Vec::new();
     let leaves = |owner: &OwnerReference| !keeps(owner, dependent, world);
     let meta = dependent.metadata();
     if !meta.owner_references.iter().all(leaves) {
-        outcome.writes.push(without_owners(dependent, leaves));
+        writes.push(without_owners(dependent, leaves));
     } else if meta.deletion_timestamp.is_none() {
         let is_awaited = meta
             .owner_references
@@ -218,15 +230,16 @@ fn release_or_delete(world: &World, dependent: &dyn Object, outcome: &mut Outcom
             .any(|owner| state_of(owner, dependent, world) == Owner::Waiting);
         // A dependent with dependents of its own waits for them too.
         if is_awaited && world.owned_by(&meta.uid).next().is_some() {
-            hold(world, dependent, outcome);
+            writes.extend(hold(world, dependent));
         }
-        outcome.writes.push(delete(dependent));
+        writes.push(delete(dependent));
     }
+    writes
 }
 
 /// Makes a dependent wait for its own dependents before it is deleted. If one of these is waiting already, they may own
 /// each other. Then this dependent stops blocking its owners, because otherwise none of them could ever be deleted.
-fn hold(world: &World, dependent: &dyn Object, outcome: &mut Outcome) {
+fn hold(world: &World, dependent: &dyn Object) -> Option<Write> {
     let mut held = dependent.clone_object();
     if !has_finalizer(dependent, FOREGROUND) {
         held.metadata_mut().finalizers.push(FOREGROUND.to_owned());
@@ -239,19 +252,15 @@ fn hold(world: &World, dependent: &dyn Object, outcome: &mut Outcome) {
             owner.block_owner_deletion = Some(false);
         }
     }
-    if held.metadata() != dependent.metadata() {
-        outcome.writes.push(Write::UpdateOwnership(held));
-    }
+    (held.metadata() != dependent.metadata()).then_some(Write::UpdateOwnership(held))
 }
 
 /// Removes the reference from every dependent, then the owner's finalizer.
 fn orphan(world: &World, owner: &dyn Object, outcome: &mut Outcome) {
     let uid = owner.metadata().uid.as_str();
-    for dependent in world.owned_by(uid).take(WRITES_PER_RECONCILE) {
-        outcome
-            .writes
-            .push(without_owners(&**dependent, |reference| reference.uid == uid));
-    }
+    let dependents = world.owned_by(uid).take(WRITES_PER_RECONCILE);
+    let writes = dependents.map(|dependent| without_owners(&**dependent, |reference| reference.uid == uid));
+    outcome.writes.extend(within_size(writes));
     if outcome.writes.is_empty() {
         outcome.writes.push(without_finalizer(owner, ORPHAN));
     }
@@ -260,13 +269,10 @@ fn orphan(world: &World, owner: &dyn Object, outcome: &mut Outcome) {
 /// Deletes all dependents, and removes the owner's finalizer once none of them blocks it.
 fn delete_first(world: &World, owner: &dyn Object, outcome: &mut Outcome) {
     let uid = owner.metadata().uid.as_str();
-    for dependent in awaited(world, uid, true).chain(awaited(world, uid, false)) {
-        if outcome.writes.len() >= WRITES_PER_RECONCILE {
-            return;
-        }
-        release_or_delete(world, dependent, outcome);
-    }
-    if awaited(world, uid, true).next().is_none() {
+    let dependents = awaited(world, uid, true).chain(awaited(world, uid, false));
+    let writes = dependents.flat_map(|dependent| release_or_delete(world, dependent));
+    outcome.writes.extend(within_size(writes.take(WRITES_PER_RECONCILE)));
+    if outcome.writes.len() < WRITES_PER_RECONCILE && awaited(world, uid, true).next().is_none() {
         outcome.writes.push(without_finalizer(owner, FOREGROUND));
     }
 }

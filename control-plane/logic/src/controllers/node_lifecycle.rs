@@ -19,7 +19,7 @@ use self::{disruption::Eviction, readiness::Readiness};
 pub use self::{disruption::paused_evictions, renewal::sign_of_life};
 use super::pod_gc;
 use crate::{
-    controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
+    controller::{Context, Controller, EventRecord, EventType, Outcome, Write, room_for_copies},
     facts::{conditions, owners, pods, times},
     kind::{Kind, metadata_of},
     limits::{
@@ -235,7 +235,8 @@ fn unready_pods(world: &World, node: &Node, context: &Context, outcome: &mut Out
     let ready = world
         .pods_on_node(&metadata_of(node).name)
         .filter(|pod| pods::is_ready(pod) && !pods::is_finished(pod));
-    for pod in ready.take(WRITES_PER_RECONCILE) {
+    let mut has_room = room_for_copies::<Pod>();
+    for pod in ready.filter(|&pod| has_room(pod)).take(WRITES_PER_RECONCILE) {
         let mut pod = pod.clone();
         let status = pod.status.get_or_insert_with(PodStatus::default);
         let message = "The node stopped reporting.";

@@ -7,7 +7,7 @@ use trireme_proto::api::{
 };
 
 use crate::{
-    controller::{EventRecord, EventType, Outcome, Write, copy_bytes},
+    controller::{EventRecord, EventType, Outcome, Write, copy_bytes, within_size},
     facts::{
         owners, times,
         tolerations::{self, NOT_READY, UNREACHABLE},
@@ -103,11 +103,15 @@ pub(super) fn claim_pods<'a, K: Kind>(
     let labels = selector.map(|selector| &selector.match_labels);
     let mut adopted = world.orphaned_pods(&metadata_of(owner).namespace, labels);
     adopted.retain(|pod| !owners::is_terminating(*pod) && selects(pod));
-    outcome
-        .writes
-        .extend(released.into_iter().map(|pod| release(owner, pod)));
-    outcome.writes.extend(adopted.iter().map(|pod| adopt(owner, *pod)));
+    transfer(owner, &released, &adopted, outcome);
     [kept, adopted].concat()
+}
+
+/// Writes the releases and adoptions of pods.
+pub(super) fn transfer<K: Kind>(owner: &K, released: &[&Pod], adopted: &[&Pod], outcome: &mut Outcome) {
+    let releases = released.iter().map(|pod| release(owner, *pod));
+    let adoptions = adopted.iter().map(|pod| adopt(owner, *pod));
+    outcome.writes.extend(within_size(releases.chain(adoptions)));
 }
 
 /// Makes `owner` the controller of an object.
@@ -119,7 +123,7 @@ pub(super) fn adopt<K: Kind, O: Kind>(owner: &K, object: &O) -> Write {
 }
 
 /// Removes the reference to `owner` from an object.
-pub(super) fn release<K: Kind, O: Kind>(owner: &K, object: &O) -> Write {
+fn release<K: Kind, O: Kind>(owner: &K, object: &O) -> Write {
     with_owners(object, |references| {
         references.retain(|reference| reference.uid != owners::uid_of(owner));
     })

@@ -9,7 +9,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use trireme_proto::api::{core::v1::Pod, meta::v1::Time};
 
 use crate::{
-    controller::{Context, Controller, Outcome, Write},
+    controller::{Context, Controller, Outcome, Write, room_for_copies},
     facts::{owners, pods, times},
     kind::{Kind, metadata_of},
     limits::{FINISHED_PODS, FINISHED_PODS_CHECK_SECONDS, WRITES_PER_RECONCILE},
@@ -103,7 +103,10 @@ fn is_only_held(pod: &Pod) -> bool {
 /// tells their owners that the pods are not at fault. Handles at most [`WRITES_PER_RECONCILE`] pods. Those that only
 /// finalizers keep do not count, because they can stay forever.
 pub(super) fn remove<'a>(pods: impl IntoIterator<Item = &'a Pod>, disruption: Option<&str>, now: Time) -> Vec<Write> {
-    let removable = pods.into_iter().filter(|pod| !is_only_held(pod));
+    let mut has_room = room_for_copies::<Pod>();
+    let removable = pods
+        .into_iter()
+        .filter(|&pod| !is_only_held(pod) && (pods::is_finished(pod) || has_room(pod)));
     let pods: Vec<&Pod> = removable.take(WRITES_PER_RECONCILE).collect();
     let unfinished = pods.iter().filter(|pod| !pods::is_finished(pod));
     let failed = unfinished.map(|pod| {

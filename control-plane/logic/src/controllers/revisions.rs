@@ -20,7 +20,7 @@ use super::{
     ownership,
 };
 use crate::{
-    controller::{Outcome, Write},
+    controller::{Outcome, Write, within_size},
     facts::{owners, selectors, times},
     kind::{Kind, metadata_of},
     kinds::template_with_defaults,
@@ -93,14 +93,14 @@ impl<'a> Revisions<'a> {
 
     /// Lists the owner's revisions. Returns `None` if it adopts some.
     fn load<K: Versioned>(world: &'a World, owner: &'a K, outcome: &mut Outcome) -> Option<Self> {
-        let orphans: Vec<Write> = world
+        let adoptions = world
             .without_controller::<ControllerRevision>(&metadata_of(owner).namespace)
             .filter(|revision| {
                 let labels = &metadata_of(*revision).labels;
                 !owners::is_terminating(*revision) && selectors::selects(owner.selector(), labels)
             })
-            .map(|revision| ownership::adopt(owner, revision))
-            .collect();
+            .map(|revision| ownership::adopt(owner, revision));
+        let orphans: Vec<Write> = within_size(adoptions).collect();
         if !orphans.is_empty() {
             outcome.writes.extend(orphans);
             return None;

@@ -9,7 +9,7 @@ use trireme_proto::api::{
 
 use super::{Decisions, GroupReport, Options, Preemption, Unschedulable, profile};
 use crate::{
-    controller::{EventRecord, EventType, Outcome, Write},
+    controller::{EventRecord, EventType, Outcome, Write, room_for_copies, within_size},
     facts::{conditions, owners, pods, scheduling::SCHEDULER_NAME},
     kinds::pod_group::{self, POD_GROUP_SCHEDULED},
     limits::CLAIM_STEPS_PER_PASS,
@@ -43,15 +43,20 @@ impl Decisions {
         }
         // A written step wakes the pods that wait for volumes, and the next pass proposes the others again.
         let steps = self.claim_steps.iter().take(CLAIM_STEPS_PER_PASS);
-        outcome.writes.extend(steps.filter_map(|step| step.write(world)));
+        outcome
+            .writes
+            .extend(within_size(steps.filter_map(|step| step.write(world))));
         for unschedulable in &self.unschedulable {
             let pod = world.get::<Pod>(&unschedulable.pod);
             if let Some(pod) = pod.filter(|pod| is_news(pod, unschedulable)) {
                 tell(pod, unschedulable, options, &mut outcome);
             }
         }
+        let mut has_room = room_for_copies::<PodGroup>();
         for report in &self.groups {
-            if let Some(group) = world.get::<PodGroup>(&report.group) {
+            if let Some(group) = world.get::<PodGroup>(&report.group)
+                && has_room(group)
+            {
                 tell_group(group, report, options, &mut outcome);
             }
         }

@@ -4,7 +4,7 @@ use trireme_proto::api::{batch::v1::Job, core::v1::Pod};
 
 use super::pods;
 use crate::{
-    controller::Write,
+    controller::{Write, within_size},
     facts::{jobs, owners, pods::is_finished, selectors},
     kind::{Kind, metadata_of},
     limits::WRITES_PER_RECONCILE,
@@ -26,11 +26,11 @@ pub(super) fn claims(world: &World, job: &Job) -> Vec<Write> {
         .and_then(|spec| Some(&spec.selector.as_ref()?.match_labels));
     let free = world.orphaned_pods(&metadata_of(job).namespace, labels).into_iter();
     let orphans = free.filter(|pod| !owners::is_terminating(*pod) && selects(job, pod));
-    strangers
+    let writes = strangers
         .map(|pod| release(job, pod))
         .chain(orphans.map(|pod| adopt(job, pod)))
-        .take(WRITES_PER_RECONCILE)
-        .collect()
+        .take(WRITES_PER_RECONCILE);
+    within_size(writes).collect()
 }
 
 /// True if the pod has the finalizer of Jobs, but no Job that will count it.

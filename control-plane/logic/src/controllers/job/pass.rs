@@ -24,7 +24,7 @@ use super::{
     verdict::{self, Verdict},
 };
 use crate::{
-    controller::{Context, EventRecord, EventType, Outcome, Write},
+    controller::{Context, EventRecord, EventType, Outcome, Write, within_size},
     controllers::{
         names,
         ownership::{most_pods, obstacle, pod_events},
@@ -165,13 +165,15 @@ impl<'a> Pass<'a> {
         if !surplus.is_empty() {
             // Without their finalizer, they do not count as failed.
             let tracked = surplus.iter().filter(|pod| pod.is_tracked());
-            self.ownership.extend(tracked.map(|pod| pods::untracked(pod.pod)));
+            self.ownership
+                .extend(within_size(tracked.map(|pod| pods::untracked(pod.pod))));
             self.delete(surplus);
             return;
         }
         // An interrupted pass can have taken the finalizer of a pod that is needed again.
         let untracked = active.iter().filter(|pod| !pod.is_tracked());
-        self.ownership.extend(untracked.map(|pod| pods::tracked(pod.pod)));
+        self.ownership
+            .extend(within_size(untracked.map(|pod| pods::tracked(pod.pod))));
         if may_create {
             self.create(world, wanted.saturating_sub(active.len()), &to_replace);
         }
@@ -205,8 +207,10 @@ impl<'a> Pass<'a> {
     fn count(&mut self, batch: &[JobPod<'a>], all_failed: bool) {
         let mut listed = self.state.status.uncounted_terminated_pods.take().unwrap_or_default();
         let known: BTreeSet<String> = listed.succeeded.iter().chain(&listed.failed).cloned().collect();
-        for pod in batch.iter().filter(|pod| pod.is_tracked()) {
-            self.ownership.push(pods::untracked(pod.pod));
+        let tracked = batch.iter().filter(|pod| pod.is_tracked());
+        let writes = tracked.clone().map(|pod| pods::untracked(pod.pod));
+        self.ownership.extend(within_size(writes));
+        for pod in tracked {
             if !pod.is_countable || known.contains(pod.uid()) {
                 continue;
             }

@@ -25,9 +25,10 @@ pub(super) struct Claim<'a> {
 /// Classifies an owner's pods, and writes adoptions and releases. An owner that is being deleted writes neither.
 pub(super) fn claim<'a, K: Replicas>(world: &'a World, owner: &'a K, closed: bool, outcome: &mut Outcome) -> Claim<'a> {
     let mut claim = Claim::default();
+    let (mut released, mut adopted) = (Vec::new(), Vec::new());
     for pod in world.controlled_by::<Pod>(owners::uid_of(owner)) {
         if !closed && !owners::is_terminating(pod) && !owner.selects(&metadata_of(pod).labels) {
-            outcome.writes.push(ownership::release(owner, pod));
+            released.push(pod);
         } else {
             claim.add(pod);
         }
@@ -37,10 +38,11 @@ pub(super) fn claim<'a, K: Replicas>(world: &'a World, owner: &'a K, closed: boo
     }
     for pod in world.orphaned_pods(&metadata_of(owner).namespace, owner.required_labels()) {
         if pods::is_active(pod) && owner.selects(&metadata_of(pod).labels) {
-            outcome.writes.push(ownership::adopt(owner, pod));
+            adopted.push(pod);
             claim.add(pod);
         }
     }
+    ownership::transfer(owner, &released, &adopted, outcome);
     claim
 }
 

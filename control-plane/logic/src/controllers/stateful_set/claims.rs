@@ -11,7 +11,7 @@ use trireme_proto::api::{
 
 use super::identity::{pod_name, set_and_ordinal};
 use crate::{
-    controller::Write,
+    controller::{Write, within_size},
     controllers::garbage_collector,
     facts::owners,
     kind::{Kind, metadata_of},
@@ -125,24 +125,21 @@ fn first_owners(world: &World, set: &StatefulSet, template: &ObjectMeta) -> Vec<
 pub(super) fn own(world: &World, set: &StatefulSet, pod: &Pod, ordinal: i64, is_removed: bool) -> Vec<Write> {
     let wanted = owner(set, is_removed.then_some(pod));
     let ours = [owners::uid_of(set), owners::uid_of(pod)];
-    let mut writes = Vec::new();
-    for template in templates(set) {
-        let Some(claim) = world.get::<PersistentVolumeClaim>(&key(set, claim_name(template, set, ordinal))) else {
-            continue;
-        };
+    let writes = templates(set).iter().filter_map(|template| {
+        let claim = world.get::<PersistentVolumeClaim>(&key(set, claim_name(template, set, ordinal)))?;
         let mut references = metadata_of(claim).owner_references.clone();
         references.retain(|reference| !ours.contains(&reference.uid.as_str()));
         if references.iter().any(|reference| reference.controller == Some(true)) {
-            continue;
+            return None;
         }
         references.extend(wanted.clone());
-        if references != metadata_of(claim).owner_references {
+        (references != metadata_of(claim).owner_references).then(|| {
             let mut claim = claim.clone();
             claim.metadata.get_or_insert_default().owner_references = references;
-            writes.push(Write::UpdateOwnership(Box::new(claim)));
-        }
-    }
-    writes
+            Write::UpdateOwnership(Box::new(claim))
+        })
+    });
+    within_size(writes).collect()
 }
 
 /// Returns the owner of a pod's claims. `removed` is the pod if the set no longer needs it.

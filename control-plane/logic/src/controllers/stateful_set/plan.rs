@@ -49,7 +49,7 @@ pub(super) struct Plan<'a> {
     /// Updates and creates of claims. They are written before the pods.
     claims: Vec<Write>,
     created: Vec<Pod>,
-    /// Size of the new pods and claims.
+    /// Size of the new pods, and of the new and changed claims.
     created_bytes: usize,
     deleted: BTreeMap<i64, &'a Pod>,
     events: Vec<EventRecord>,
@@ -132,6 +132,13 @@ impl<'a> Plan<'a> {
 
     fn is_ordered(&self) -> bool {
         self.spec.pod_management_policy != "Parallel"
+    }
+
+    fn own_claims(&mut self, pod: &Pod, ordinal: i64, is_removed: bool) {
+        for write in claims::own(self.world, self.set, pod, ordinal, is_removed) {
+            self.created_bytes += write.object().map_or(0, copy_bytes);
+            self.claims.push(write);
+        }
     }
 
     fn is_full(&self) -> bool {
@@ -244,8 +251,7 @@ impl<'a> Plan<'a> {
             }
             return false;
         }
-        self.claims
-            .extend(claims::own(self.world, self.set, pod, ordinal, false));
+        self.own_claims(pod, ordinal, false);
         if pods::status(pod).phase == "Pending" {
             self.create_claims(ordinal);
         }
@@ -278,8 +284,7 @@ impl<'a> Plan<'a> {
             // An ordered set does not shrink while pods are unavailable, except by the first of these.
             let is_held = !self.is_available(pod) && !pods::is_finished(pod) && first_unavailable != Some(ordinal);
             if !(is_terminating || self.is_ordered() && is_held) {
-                self.claims
-                    .extend(claims::own(self.world, self.set, pod, ordinal, true));
+                self.own_claims(pod, ordinal, true);
                 self.deleted.insert(ordinal, pod);
             }
             if self.is_ordered() || self.is_full() {
