@@ -181,9 +181,15 @@ pub struct Outcome {
 
 /// Returns the size with which an object counts in the limits of copies, in bytes.
 pub(crate) fn copy_bytes(object: &dyn Object) -> usize {
+    let (content, structure) = content_and_structure_bytes(object);
+    content.max(structure / STRUCTURE_BYTES_A_BYTE)
+}
+
+/// Returns the size of an object as Protobuf, and the estimated memory that it takes beside that.
+pub(crate) fn content_and_structure_bytes(object: &dyn Object) -> (usize, usize) {
     let (schema, encoded) = (object.ops().stored().schema(), object.to_protobuf());
     let structure = schema.map_or(0, |schema| trireme_proto::structure::structure_bytes(schema, &encoded));
-    encoded.len().max(structure / STRUCTURE_BYTES_A_BYTE)
+    (encoded.len(), structure)
 }
 
 /// Ends after the first [`WRITTEN_PER_RECONCILE_BYTES`], so that further objects are not even copied: those of one namespace can

@@ -267,6 +267,8 @@ pub const COPIES_PER_RECONCILE_BYTES: usize = 1 << 20;
 pub const STRUCTURE_BYTES_A_BYTE: usize = 8;
 /// Size in bytes, as Protobuf, of the objects that one reconcile writes, from which it leaves further writes to the next one.
 pub const WRITTEN_PER_RECONCILE_BYTES: usize = 2 << 20;
+/// Estimated memory in bytes of a Deployment's ReplicaSets from which a reconcile leaves out those with lower revisions.
+pub const PLANNED_SETS_BYTES: usize = 20 << 20;
 /// Maximum number of events of one type in one reconcile. Further ones are summarized in one event.
 pub const EVENTS_PER_RECONCILE: usize = 10;
 /// Maximum number of addresses of a pool that are looked at for a free one.

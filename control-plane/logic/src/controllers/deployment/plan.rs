@@ -12,7 +12,7 @@ use trireme_proto::{
 };
 
 use crate::{
-    controller::{Context, EventRecord, EventType, Outcome, Write},
+    controller::{Context, EventRecord, EventType, Outcome, Write, content_and_structure_bytes},
     controllers::replication::Replicas,
     facts::{
         owners,
@@ -20,7 +20,7 @@ use crate::{
         selectors, times,
     },
     kind::metadata_of,
-    limits::ROLLOUT_RECHECK_SECONDS,
+    limits::{PLANNED_SETS_BYTES, ROLLOUT_RECHECK_SECONDS},
     world::World,
 };
 
@@ -65,6 +65,31 @@ pub(in crate::controllers) fn selects(deployment: &Deployment, labels: &BTreeMap
     selectors::selects(selector, labels)
 }
 
+/// Returns the ReplicaSets with replicas and then those with the highest revisions, up to [`PLANNED_SETS_BYTES`]. A pass copies each of them.
+fn newest<'a>(sets: impl Iterator<Item = &'a ReplicaSet>) -> impl Iterator<Item = &'a ReplicaSet> {
+    let mut sets: Vec<&ReplicaSet> = sets.collect();
+    sets.sort_by_key(|&set| {
+        let has_replicas = set.spec.as_ref().is_some_and(|spec| spec.replicas != Some(0));
+        (
+            has_replicas,
+            revision_of(set),
+            metadata_of(set).creation_timestamp.map(times::order),
+        )
+    });
+    let mut size_bytes = 0;
+    sets.into_iter().rev().take_while(move |&set| {
+        let has_room = size_bytes < PLANNED_SETS_BYTES;
+        let (content, structure) = content_and_structure_bytes(set);
+        size_bytes += content + structure;
+        has_room
+    })
+}
+
+fn revision_of(set: &ReplicaSet) -> i64 {
+    let number = metadata_of(set).annotations.get(REVISION);
+    number.and_then(|number| number.parse().ok()).unwrap_or(0)
+}
+
 impl<'a> Plan<'a> {
     /// Copies the Deployment and its ReplicaSets.
     pub(super) fn new(world: &'a World, deployment: &'a Deployment, context: &'a Context) -> Self {
@@ -80,7 +105,9 @@ impl<'a> Plan<'a> {
         plan.deployment.spec.get_or_insert_with(DeploymentSpec::default);
         plan.deployment.status.get_or_insert_with(DeploymentStatus::default);
         let owned = world.controlled_by::<ReplicaSet>(owners::uid_of(deployment));
-        let sets: Vec<_> = owned.map(|set| SetPlan::existing(world, set, context.now)).collect();
+        let sets: Vec<_> = newest(owned)
+            .map(|set| SetPlan::existing(world, set, context.now))
+            .collect();
         plan.sets = sets;
         plan.sort();
         plan
@@ -102,17 +129,16 @@ impl<'a> Plan<'a> {
         for plan in Vec::from_iter(released) {
             plan.write(&mut self.outcome);
         }
-        for set in self
-            .world
-            .without_controller::<ReplicaSet>(&metadata_of(self.original).namespace)
-        {
-            if !owners::is_terminating(set) && selects(&self.deployment, &metadata_of(set).labels) {
-                let mut plan = SetPlan::existing(self.world, set, self.context.now);
-                plan.meta()
-                    .owner_references
-                    .push(owners::controller_reference(self.original));
-                self.sets.push(plan);
-            }
+        let (world, original) = (self.world, self.original);
+        let orphans = world
+            .without_controller::<ReplicaSet>(&metadata_of(original).namespace)
+            .filter(|&set| !owners::is_terminating(set) && selects(original, &metadata_of(set).labels));
+        for set in newest(orphans) {
+            let mut plan = SetPlan::existing(world, set, self.context.now);
+            plan.meta()
+                .owner_references
+                .push(owners::controller_reference(original));
+            self.sets.push(plan);
         }
         // Ignore ReplicaSets that are being deleted.
         self.sets.retain(|plan| !owners::is_terminating(&plan.set));
@@ -324,11 +350,7 @@ impl<'a> SetPlan<'a> {
 
     /// Returns the revision number; 0 if there is none.
     pub(super) fn revision(&self) -> i64 {
-        metadata_of(&self.set)
-            .annotations
-            .get(REVISION)
-            .and_then(|number| number.parse().ok())
-            .unwrap_or(0)
+        revision_of(&self.set)
     }
 
     fn write(self, outcome: &mut Outcome) {
@@ -341,5 +363,25 @@ impl<'a> SetPlan<'a> {
         } else if self.set != *original {
             outcome.writes.push(Write::Update(Box::new(self.set)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::mk_replica_set;
+
+    #[test]
+    fn a_pass_copies_only_the_newest_of_large_sets() {
+        let mut sets = ["9", "10", "8"].map(|revision| {
+            let mut set = mk_replica_set("default", revision, 0);
+            let annotations = &mut set.metadata.get_or_insert_default().annotations;
+            annotations.insert(REVISION.into(), revision.into());
+            annotations.insert("note".into(), "x".repeat(PLANNED_SETS_BYTES / 2));
+            set
+        });
+        assert_eq!(newest(sets.iter()).map(revision_of).collect::<Vec<_>>(), [10, 9]);
+        sets[2].spec.get_or_insert_default().replicas = Some(1);
+        assert_eq!(newest(sets.iter()).map(revision_of).collect::<Vec<_>>(), [8, 10]);
     }
 }
