@@ -5,11 +5,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::Instant;
+use tokio::{sync::mpsc::UnboundedReceiver, time::Instant};
 use trireme_logic::{
     controller::Outcome,
     facts::scheduling::SCHEDULER_NAME,
     scheduler::{Options, Scheduler},
+    world::Change,
 };
 
 use super::{
@@ -42,7 +43,7 @@ pub(super) async fn run(context: Arc<LoopContext>) {
         let now_ms = millis(start.elapsed());
         match scheduler.next_pass_ms() {
             Some(due_ms) if due_ms <= now_ms => {
-                if run_pass(&context, &mut scheduler, &mut observer, now_ms)
+                if run_pass(&context, &mut scheduler, &mut observer, &mut changes, now_ms)
                     .await
                     .is_none()
                 {
@@ -76,6 +77,7 @@ async fn run_pass(
     context: &LoopContext,
     scheduler: &mut Scheduler,
     observer: &mut SchedulingObserver<'_>,
+    changes: &mut UnboundedReceiver<Arc<Change>>,
     now_ms: u64,
 ) -> Option<()> {
     let began = Instant::now();
@@ -106,7 +108,19 @@ async fn run_pass(
     }
     let permit = context.permit(SCHEDULER_NAME);
     // A pass can have thousands of writes, so their own fields are not part of its span.
-    let written = carry_out_all(&context.registry, &permit, outcome.writes, outcome.outlasts_refusals).await;
+    let writing = carry_out_all(&context.registry, &permit, outcome.writes, outcome.outlasts_refusals);
+    tokio::pin!(writing);
+    // Writes can wait for seconds, and each queued change keeps an old version of its object.
+    let written = loop {
+        tokio::select! {
+            biased;
+            written = &mut writing => break written,
+            Some(change) = changes.recv() => {
+                scheduler.observe(&change);
+                observer.observe(&change);
+            }
+        }
+    };
     span.set("revision", written.revision);
     drop(span);
     observer.end_pass(summary, began.elapsed(), written.failure.is_some());
