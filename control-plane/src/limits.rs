@@ -324,6 +324,9 @@ pub const REVIEWED_RULES_MAX_BYTES: usize = 1 << 20;
 /// Maximum number of verified tokens whose signature is not checked again.
 pub const VERIFIED_TOKENS_MAX: usize = 1_000;
 
+/// Longest of these tokens, in bytes. Decoded audiences take eight times their text.
+pub const VERIFIED_TOKEN_MAX_BYTES: usize = 2 << 10;
+
 /// Time between the publication of a new key for tokens and its first signature.
 pub const TOKEN_KEY_LEAD: Duration = Duration::from_secs(10);
 
@@ -887,6 +890,9 @@ pub const LOOP_EVENTS_QUEUED_MIN: usize = 1_024;
 
 /// Number of recent events that are remembered to count repetitions.
 pub const RECENT_EVENTS_MAX: usize = 4_096;
+
+/// Size of the messages of these events, in bytes. Each is kept twice.
+pub const RECENT_EVENTS_BYTES: usize = 4 << 20;
 
 /// Pause before a server reads its world from the store again after an error.
 pub const WORLD_RETRY_PAUSE: Duration = Duration::from_millis(500);

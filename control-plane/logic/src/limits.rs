@@ -353,6 +353,8 @@ pub const DEVICE_SETTINGS_BYTES: usize = 10 << 10;
 pub const DEVICE_TRIALS: usize = 10_000;
 /// Number of different requests for devices for which the scheduler keeps the devices that suit.
 pub const DEVICE_CRITERIA: usize = 64;
+/// Size in bytes of these requests, as Protobuf, from which it drops them.
+pub const DEVICE_CRITERIA_BYTES: usize = 4 << 20;
 /// Maximum number of claims and volumes written in one scheduling pass. They are written one after the other, and bindings
 /// of the next pass wait for them.
 pub const CLAIM_STEPS_PER_PASS: usize = 200;

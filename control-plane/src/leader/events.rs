@@ -15,7 +15,10 @@ use crate::{
     admission::Decoded,
     auth::Permit,
     environment::Environment,
-    limits::{LOOP_EVENT_MESSAGE_MAX_BYTES, LOOP_EVENTS_CONCURRENT, LOOP_EVENTS_QUEUED_MIN, RECENT_EVENTS_MAX},
+    limits::{
+        LOOP_EVENT_MESSAGE_MAX_BYTES, LOOP_EVENTS_CONCURRENT, LOOP_EVENTS_QUEUED_MIN, RECENT_EVENTS_BYTES,
+        RECENT_EVENTS_MAX,
+    },
     registry::{Registry, new_event},
     status::ApiError,
 };
@@ -104,7 +107,8 @@ impl EventStore {
                 Some((identity, stored.ok()??))
             });
             self.recent.extend(join_all(storing).await.into_iter().flatten());
-            if self.recent.len() > RECENT_EVENTS_MAX / 2 {
+            let bytes: usize = self.recent.keys().map(|(_, event)| event.message.len()).sum();
+            if self.recent.len() > RECENT_EVENTS_MAX / 2 || bytes > RECENT_EVENTS_BYTES / 2 {
                 self.older = mem::take(&mut self.recent);
             }
         }

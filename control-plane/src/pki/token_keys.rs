@@ -34,7 +34,7 @@ use crate::{
     environment::Environment,
     limits::{
         ACCOUNT_TOKEN_MAX_BYTES, TOKEN_KEY_LEAD, TOKEN_KEY_MEMORY, TOKEN_KEY_RETRY_PAUSE, TOKEN_KEY_SEARCH_PERIOD,
-        VERIFIED_TOKENS_MAX,
+        VERIFIED_TOKEN_MAX_BYTES, VERIFIED_TOKENS_MAX,
     },
 };
 
@@ -381,6 +381,9 @@ impl TokenKeys {
         }
         let ring = self.current();
         let claims = Arc::new(ring.verify(token, &header)?);
+        if token.len() > VERIFIED_TOKEN_MAX_BYTES {
+            return Ok(claims);
+        }
         let mut known = self.verified.write().unwrap_or_else(PoisonError::into_inner);
         // Keys may have been revoked meanwhile.
         if Arc::ptr_eq(&ring, &self.current()) {

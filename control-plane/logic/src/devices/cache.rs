@@ -9,7 +9,11 @@ use super::{
     demand::{Suitable, search},
     inventory::Inventory,
 };
-use crate::{deadline::Deadline, limits::DEVICE_CRITERIA, world::World};
+use crate::{
+    deadline::Deadline,
+    limits::{DEVICE_CRITERIA, DEVICE_CRITERIA_BYTES},
+    world::World,
+};
 
 /// Devices with the results of searches among them.
 #[derive(Debug, Default)]
@@ -42,7 +46,8 @@ impl DeviceCache {
         if let Some(known) = self.suitable.get(&key) {
             return known.clone();
         }
-        if self.suitable.len() >= DEVICE_CRITERIA {
+        let kept_bytes: usize = self.suitable.keys().map(Vec::len).sum();
+        if self.suitable.len() >= DEVICE_CRITERIA || kept_bytes >= DEVICE_CRITERIA_BYTES {
             self.suitable.clear();
         }
         let found = search(criteria, &inventory, deadline);
