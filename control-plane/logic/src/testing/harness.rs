@@ -385,7 +385,8 @@ impl Harness {
             now: self.now,
             seed: self.next_random(),
         };
-        let outcome = self.controllers[index].reconcile(&self.view, &key, &context);
+        let mut outcome = self.controllers[index].reconcile(&self.view, &key, &context);
+        outcome.limit_size();
         self.queues[index].due.remove(&key);
         if let Some(history) = outcome.scaling_history.clone() {
             self.view.set_scaling_history(&key, history);

@@ -101,6 +101,21 @@ fn completes_after_enough_successes() {
     assert!(harness.list::<Pod>().iter().all(|pod| !jobs::is_tracked(pod)));
 }
 
+#[test]
+fn pods_count_once_if_their_finalizers_take_several_reconciles() {
+    let mut harness = cluster(1);
+    create(&mut harness, 12, |spec| {
+        spec.parallelism = Some(12);
+        let pod = spec.template.as_mut().unwrap().spec.as_mut().unwrap();
+        pod.containers[0].args = vec!["x".repeat(crate::limits::WRITTEN_PER_RECONCILE_BYTES / 4)];
+    });
+    harness.settle();
+    harness.run_program(|_| Some(0));
+    harness.settle();
+    assert_eq!((status(&harness).succeeded, harness.created["pods"]), (12, 12));
+    assert!(harness.list::<Pod>().iter().all(|pod| !jobs::is_tracked(pod)));
+}
+
 /// Conformance: Job should create pods for an Indexed job with completion indexes and specified hostname.
 #[test]
 fn indexed_pods_have_their_index_and_hostname() {
