@@ -140,7 +140,7 @@ impl Registry {
             // Another write can have enlarged the object since the last attempt.
             let decoded_bytes = working_memory::object_bytes(ops, reading.stored.value(), Encoding::Protobuf);
             if decoded_bytes > 2 * counted_bytes {
-                // Those who have a turn may be waiting for this place.
+                // Requests with a turn may be waiting for this place.
                 drop((memory.take(), place.take()));
                 let room = self.room_for_change(permit, reading.stored.size_bytes())?;
                 large_objects::note_changed(reading.stored.size_bytes()).await;

@@ -31,7 +31,7 @@ const TENANT_PARTS: u32 = PARTS / 4;
 
 static POOLS: LazyLock<[Pool; 4]> = LazyLock::new(|| std::array::from_fn(|_| Pool::new()));
 
-/// What a request decodes. Each stage has its own pool, and a request passes them in this order, so no two wait for each other.
+/// Step in which a request decodes. Each stage has its own pool, and a request passes them in this order, so no two wait for each other.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Stage {
     /// A body in YAML, during its conversion.
