@@ -4,7 +4,11 @@ use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
-use trireme_logic::{object::ObjectKey, rbac::Access};
+use trireme_logic::{
+    facts::{owners, pods},
+    object::ObjectKey,
+    rbac::Access,
+};
 use trireme_proto::{
     api::core::v1::{ContainerState, EphemeralContainer, Pod, PodSpec},
     v1::{FetchLogs, LogsChunk, LogsRequest},
@@ -40,22 +44,24 @@ pub(crate) async fn logs(
     let stored = registry
         .get_part(permit, ops_of("", "pods"), Subresource::Log, key, ReadFrom::Latest)
         .await?;
-    let object = stored.object()?;
-    let pod = object
-        .downcast_ref::<Pod>()
-        .ok_or_else(|| ApiError::internal("a pod is not a pod"))?;
-    let spec = pod.spec.clone().unwrap_or_default();
-    request.container = container(&spec, &key.name, &request.container)?;
-    if spec.node_name.is_empty() {
+    let (name, wanted, previous) = (key.name.clone(), request.container.clone(), request.previous);
+    let take = move |pod: &Pod| -> Result<_, ApiError> {
+        let spec = pods::spec(pod);
+        let chosen = container(spec, &name, &wanted)?;
+        let why_none = no_run(pod, &chosen, previous);
+        Ok((owners::uid_of(pod).to_owned(), spec.node_name.clone(), chosen, why_none))
+    };
+    let (pod_uid, node, chosen, why_none) = registry.excerpt(stored, take).await?;
+    request.container = chosen;
+    if node.is_empty() {
         return Err(ApiError::bad_request(format!(
             "pod {} does not have a host assigned",
             key.name
         )));
     }
-    let (container, previous) = (request.container.clone(), request.previous);
     let fetch = FetchLogs {
         request_id: registry.environment().uid(),
-        pod_uid: object.metadata().uid.clone(),
+        pod_uid,
         logs: Some(request),
     };
     let slot = if permit.identity().may(ALL_LOGS) {
@@ -63,17 +69,15 @@ pub(crate) async fn logs(
     } else {
         Some(admit_stream_of(permit.identity())?)
     };
-    let mut chunks = source.logs(&spec.node_name, fetch).await?;
+    let mut chunks = source.logs(&node, fetch).await?;
     if let Some(slot) = slot {
         chunks = holding(slot, chunks);
     }
     let chunks = permit.end(registry.environment().now()).limit(chunks, Err);
-    begun(chunks)
-        .await
-        .map_err(|error| match (error.reason(), no_run(pod, &container, previous)) {
-            (Reason::BadRequest, Some(why)) => ApiError::bad_request(why),
-            _ => error,
-        })
+    begun(chunks).await.map_err(|error| match (error.reason(), why_none) {
+        (Reason::BadRequest, Some(why)) => ApiError::bad_request(why),
+        _ => error,
+    })
 }
 
 /// Waits for the first chunk, which a node sends at once, even for an empty log. An unreadable log is then an error

@@ -149,23 +149,22 @@ impl ServiceEndpoint {
             registry,
             permit: Permit::system("webhooks", None),
         };
-        let service: Service = finder.read(key).await?;
         let number = |port: i32| u16::try_from(port).unwrap_or(0);
-        if let Some(spec) = service.spec.as_ref().filter(|spec| spec.r#type == "ExternalName") {
-            return Ok(Self::Address(spec.external_name.clone(), number(port)));
-        }
-        let text = port.to_string();
-        let name = ProxyName {
-            tls: false,
-            name: &key.name,
-            port: &text,
+        let (name, text) = (key.name.clone(), port.to_string());
+        let take = move |service: &Service| -> Result<_, ApiError> {
+            let external = service.spec.as_ref().filter(|spec| spec.r#type == "ExternalName");
+            let host = external.map(|spec| spec.external_name.clone());
+            Ok((host, port_name(service, &name, &text)))
         };
-        let endpoints = finder.endpoints(key).await?;
-        for (address, port) in finder.some_of(&endpoints, &port_name(&service, &name)?) {
+        let (host, named) = finder.read(key, take).await?;
+        if let Some(host) = host {
+            return Ok(Self::Address(host, number(port)));
+        }
+        for (address, port) in finder.some_endpoints(key, named?).await? {
             if address.target_ref.is_none() {
-                return Ok(Self::Address(address.ip.clone(), number(port)));
+                return Ok(Self::Address(address.ip, number(port)));
             }
-            if let Some(pod) = finder.pod_behind(key, address).await? {
+            if let Some(pod) = finder.pod_behind(key, &address).await? {
                 return Ok(Self::Pod(target(pod, port, false)));
             }
         }
@@ -188,11 +187,14 @@ struct Finder<'a> {
 }
 
 impl Finder<'_> {
-    async fn read<K: Kind + Clone>(&self, key: &ObjectKey) -> Result<K, ApiError> {
+    async fn read<K: Kind, T: Send + 'static>(
+        &self,
+        key: &ObjectKey,
+        take: impl FnOnce(&K) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<T, ApiError> {
         let ops = ops_of(K::INFO.group, K::INFO.plural);
         let stored = self.registry.get(&self.permit, ops, key, ReadFrom::Latest).await?;
-        let object = stored.object()?.downcast_ref::<K>().cloned();
-        object.ok_or_else(|| ApiError::internal(format!("a {} has another kind", K::INFO.kind)))
+        self.registry.excerpt(stored, take).await
     }
 
     async fn pod(&self, key: &ObjectKey, name: &ProxyName<'_>) -> Result<ProxyTarget, ApiError> {
@@ -207,34 +209,34 @@ impl Finder<'_> {
     }
 
     async fn service(&self, key: &ObjectKey, name: &ProxyName<'_>, asked: &str) -> Result<ProxyTarget, ApiError> {
-        let service: Service = self.read(key).await?;
-        let port = port_name(&service, name)?;
-        let endpoints = self.endpoints(key).await?;
-        for (address, port) in self.some_of(&endpoints, &port) {
-            if let Some(pod) = self.pod_behind(key, address).await? {
+        let (own_name, text) = (key.name.clone(), name.port.to_owned());
+        let take = move |service: &Service| port_name(service, &own_name, &text);
+        let port = self.read(key, take).await?;
+        for (address, port) in self.some_endpoints(key, port).await? {
+            if let Some(pod) = self.pod_behind(key, &address).await? {
                 return Ok(target(pod, port, name.tls));
             }
         }
         Err(no_endpoints(asked))
     }
 
-    async fn endpoints(&self, service: &ObjectKey) -> Result<Endpoints, ApiError> {
-        match self.read(service).await {
-            Err(error) if error.reason() == Reason::NotFound => Ok(Endpoints::default()),
+    /// Returns some ready addresses with the named port, and its number.
+    async fn some_endpoints(&self, service: &ObjectKey, port: String) -> Result<Vec<(EndpointAddress, i32)>, ApiError> {
+        let seed = self.registry.environment().seed();
+        let take = move |endpoints: &Endpoints| -> Result<Vec<_>, ApiError> {
+            let mut addresses = addresses_of(endpoints, &port);
+            if !addresses.is_empty() {
+                // Begin anywhere, so that requests go to all pods.
+                let first = seed % addresses.len() as u64;
+                addresses.rotate_left(usize::try_from(first).unwrap_or(0));
+            }
+            let tried = addresses.into_iter().take(PROXY_ENDPOINTS_TRIED_MAX);
+            Ok(tried.map(|(address, number)| (address.clone(), number)).collect())
+        };
+        match self.read(service, take).await {
+            Err(error) if error.reason() == Reason::NotFound => Ok(Vec::new()),
             found => found,
         }
-    }
-
-    /// Returns some ready addresses with the named port, and its number.
-    fn some_of<'a>(&self, endpoints: &'a Endpoints, port_name: &str) -> Vec<(&'a EndpointAddress, i32)> {
-        let mut addresses = addresses_of(endpoints, port_name);
-        if !addresses.is_empty() {
-            // Begin anywhere, so that requests go to all pods.
-            let first = self.registry.environment().seed() % addresses.len() as u64;
-            addresses.rotate_left(usize::try_from(first).unwrap_or(0));
-        }
-        addresses.truncate(PROXY_ENDPOINTS_TRIED_MAX);
-        addresses
     }
 
     /// Returns the pod of an endpoint. As in Kubernetes, it must be in the service's namespace and have the address.
@@ -255,7 +257,7 @@ impl Finder<'_> {
     }
 
     async fn node(&self, key: &ObjectKey, name: &ProxyName<'_>) -> Result<ProxyTarget, ApiError> {
-        self.read::<Node>(key).await?;
+        self.read(key, |_: &Node| Ok(())).await?;
         if !matches!(name.port, "" | KUBELET_PORT) {
             return Err(ApiError::bad_request(format!(
                 "port {} of node {:?} cannot be reached: only its agent answers, at {KUBELET_PORT}",
@@ -273,15 +275,15 @@ fn target(pod: PodOnNode, port: i32, tls: bool) -> ProxyTarget {
 }
 
 /// Returns the name of a service's port, which may be given by number.
-fn port_name(service: &Service, name: &ProxyName<'_>) -> Result<String, ApiError> {
-    let Ok(number) = name.port.parse::<i32>() else {
-        return Ok(name.port.to_owned());
+fn port_name(service: &Service, name: &str, port: &str) -> Result<String, ApiError> {
+    let Ok(number) = port.parse::<i32>() else {
+        return Ok(port.to_owned());
     };
     let mut ports = service.spec.iter().flat_map(|spec| &spec.ports);
     let found = ports.find(|port| port.port == number);
     found
         .map(|port| port.name.clone())
-        .ok_or_else(|| ApiError::unavailable(format!("no service port {number} found for service {:?}", name.name)))
+        .ok_or_else(|| ApiError::unavailable(format!("no service port {number} found for service {name:?}")))
 }
 
 /// Returns the ready addresses with the named port, and its number.
@@ -324,14 +326,9 @@ mod tests {
             "spec": {"ports": [{"name": "http", "port": 80}, {"name": "metrics", "port": 9090}]},
         }))
         .expect("a service");
-        let name = |port| ProxyName {
-            tls: false,
-            name: "web",
-            port,
-        };
-        assert_eq!(port_name(&service, &name("9090")).expect("found"), "metrics");
-        assert_eq!(port_name(&service, &name("http")).expect("found"), "http");
-        let error = port_name(&service, &name("81")).expect_err("none");
+        assert_eq!(port_name(&service, "web", "9090").expect("found"), "metrics");
+        assert_eq!(port_name(&service, "web", "http").expect("found"), "http");
+        let error = port_name(&service, "web", "81").expect_err("none");
         assert_eq!(error.message(), "no service port 81 found for service \"web\"");
     }
 

@@ -2,9 +2,12 @@
 
 use std::sync::{Arc, LazyLock};
 
-use trireme_logic::object::ObjectKey;
+use trireme_logic::{
+    facts::{owners, pods},
+    object::ObjectKey,
+};
 use trireme_proto::{
-    api::core::v1::{Pod, PodSpec},
+    api::core::v1::{Container, EphemeralContainer, Pod, PodSpec},
     v1::{PortAction, ProxyAction, StreamRequest, StreamTarget, stream_target::Action},
 };
 
@@ -35,6 +38,29 @@ pub(crate) fn admit_stream_of(identity: &Identity) -> Result<Slot, ApiError> {
     admit_stream(&STREAMS.of_tenant(identity))
 }
 
+/// Returns only the names of the containers, and their first ports.
+fn outline(spec: &PodSpec) -> PodSpec {
+    let short = |container: &Container| Container {
+        name: container.name.clone(),
+        ports: container.ports.iter().take(1).cloned().collect(),
+        ..Container::default()
+    };
+    let debugger = |container: &EphemeralContainer| {
+        let mut named = EphemeralContainer::default();
+        if let Some(common) = &container.ephemeral_container_common {
+            let own = named.ephemeral_container_common.get_or_insert_default();
+            own.name.clone_from(&common.name);
+        }
+        named
+    };
+    PodSpec {
+        containers: spec.containers.iter().map(short).collect(),
+        init_containers: spec.init_containers.iter().map(short).collect(),
+        ephemeral_containers: spec.ephemeral_containers.iter().map(debugger).collect(),
+        ..PodSpec::default()
+    }
+}
+
 /// A pod that has a node.
 #[derive(Debug, Clone)]
 pub(crate) struct PodOnNode {
@@ -62,11 +88,14 @@ impl PodOnNode {
         let stored = registry
             .get_part(permit, ops_of("", "pods"), part, key, ReadFrom::Latest)
             .await?;
-        let object = stored.object()?;
-        let pod = object
-            .downcast_ref::<Pod>()
-            .ok_or_else(|| ApiError::internal("a pod is not a pod"))?;
-        let spec = pod.spec.clone().unwrap_or_default();
+        let (key, budget) = (key.clone(), STREAMS.of_tenant(permit.identity()));
+        registry
+            .excerpt(stored, move |pod: &Pod| Self::of(pod, key, budget))
+            .await
+    }
+
+    fn of(pod: &Pod, key: ObjectKey, budget: Arc<Budget>) -> Result<Self, ApiError> {
+        let spec = pods::spec(pod);
         if spec.node_name.is_empty() {
             return Err(ApiError::bad_request(format!(
                 "pod {} does not have a host assigned",
@@ -75,12 +104,12 @@ impl PodOnNode {
         }
         let addresses = pod.status.iter().flat_map(|status| &status.pod_ips);
         Ok(Self {
-            key: key.clone(),
-            uid: object.metadata().uid.clone(),
+            key,
+            uid: owners::uid_of(pod).to_owned(),
             node: spec.node_name.clone(),
             addresses: addresses.map(|address| address.ip.clone()).collect(),
-            spec,
-            budget: STREAMS.of_tenant(permit.identity()),
+            spec: outline(spec),
+            budget,
         })
     }
 
@@ -209,10 +238,7 @@ impl PodPorts {
 
 #[cfg(test)]
 mod tests {
-    use trireme_proto::{
-        api::core::v1::Container,
-        v1::{AttachAction, ExecAction, StandardStreams},
-    };
+    use trireme_proto::v1::{AttachAction, ExecAction, StandardStreams};
 
     use super::*;
 
@@ -241,6 +267,14 @@ mod tests {
             stderr: output,
             tty,
         })
+    }
+
+    #[test]
+    fn an_outline_has_only_what_streams_need() {
+        let mut spec = pod().spec;
+        spec.hostname = "web".to_owned();
+        spec.containers[0].args.push("large".to_owned());
+        assert_eq!(outline(&spec), pod().spec);
     }
 
     #[test]

@@ -24,6 +24,7 @@ mod delete_collection;
 mod enrolment;
 mod event;
 mod evict;
+mod excerpt;
 mod existing_pods;
 mod find;
 mod footprint;

@@ -91,12 +91,16 @@ pub(super) async fn turn_to_change(
     if permit.request_info().is_some() {
         turn(Stage::Stored, permit.identity(), bytes).await
     } else if permit.is_system() && !namespace.is_empty() {
-        let flow = Flow(BuildHasherDefault::<DefaultHasher>::default().hash_one(namespace));
-        turn_of(Stage::Loop, flow, bytes).await
+        turn_of(Stage::Loop, flow_of_namespace(namespace), bytes).await
     } else {
         // The reports of nodes have limits of their own, and a failover must not wait for tenants.
         Ok(None)
     }
+}
+
+/// Returns the flow for work on the objects of a namespace.
+pub(super) fn flow_of_namespace(namespace: &str) -> Flow {
+    Flow(BuildHasherDefault::<DefaultHasher>::default().hash_one(namespace))
 }
 
 async fn turn_of(stage: Stage, flow: Flow, bytes: usize) -> Result<Option<Turn<'static>>, ApiError> {
