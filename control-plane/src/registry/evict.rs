@@ -27,7 +27,9 @@ use super::{
     DeleteOptions, Deleted, Propagation, Registry, Selection, Stored,
     change::Attempts,
     delete::{check_preconditions, deletion_of},
+    large_objects,
     read::Progress,
+    working_memory::{self, Stage},
 };
 use crate::{
     admission::{admit::AdmittedChange, decode_message, ops_of},
@@ -141,6 +143,10 @@ impl Registry {
         let pods = ops_of("", "pods");
         let stored = self.read_one(pods, key, Consistency::Linearizable).await?;
         let stored = stored.ok_or_else(|| ApiError::not_found(pods.info(), &key.name))?;
+        let room = self.room_for_change(permit, stored.size_bytes())?;
+        large_objects::note_changed(stored.size_bytes()).await;
+        let decoded_bytes = working_memory::object_bytes(pods, stored.value(), Encoding::Protobuf);
+        let turn = working_memory::turn(Stage::Eviction, permit.identity(), decoded_bytes).await?;
         let object = stored.object()?;
         check_preconditions(&stored, object.metadata(), options)?;
         let pod: &Pod = object
@@ -153,10 +159,14 @@ impl Registry {
             uid: object.metadata().uid.clone(),
             ..options.clone()
         };
+        let (verdict, version) = (judge(pod, &covering), object.metadata().resource_version.clone());
+        // The changes wait for turns of their own.
+        drop(covering);
+        drop((budgets, stored, turn, room));
         // True if the pod must be unchanged, although the client did not require it.
-        let must_be_judged = match judge(pod, &covering) {
+        let must_be_judged = match verdict {
             Verdict::EvictUnchanged if options.resource_version.is_empty() => {
-                options.resource_version.clone_from(&object.metadata().resource_version);
+                options.resource_version = version;
                 true
             }
             Verdict::Evict | Verdict::EvictUnchanged => false,

@@ -29,7 +29,7 @@ const PARTS: u32 = 4_096;
 /// Parts that the requests of one tenant share.
 const TENANT_PARTS: u32 = PARTS / 4;
 
-static POOLS: LazyLock<[Pool; 4]> = LazyLock::new(|| std::array::from_fn(|_| Pool::new()));
+static POOLS: LazyLock<[Pool; 5]> = LazyLock::new(|| std::array::from_fn(|_| Pool::new()));
 
 /// Step in which a request decodes. Each stage has its own pool, and a request passes them in this order, so no two wait for each other.
 #[derive(Debug, Clone, Copy)]
@@ -38,6 +38,8 @@ pub(crate) enum Stage {
     Yaml,
     /// The sent object or patch.
     Body,
+    /// The pod of an eviction, while its budgets are read.
+    Eviction,
     /// The stored object that the request changes.
     Stored,
     /// The stored object that a loop of the leader changes. Loops must not wait for the webhooks of clients.
