@@ -38,7 +38,7 @@ use crate::{
     environment::clock,
     handlers::verbs::{self, Outcome},
     limits::{MAP_MEMBERS_MAX, PAGE_LISTED_MAX, PAGE_OWNER_DEPTH_MAX},
-    registry::{ReadFrom, world_cache::WorldCache},
+    registry::{ReadFrom, Stored, world_cache::WorldCache},
     status::ApiError,
 };
 
@@ -140,19 +140,23 @@ struct VisibleWorld<'a> {
 impl PageService {
     /// Returns the `Why` of the object that the permit is for.
     pub(crate) async fn why(&self, viewer: Viewer, permit: &RequestPermit) -> Result<Value, ApiError> {
-        let object = self.get(permit).await?;
+        let stored = self.get(permit).await?;
+        let _room = self.registry.room(permit, stored.size_bytes())?;
         let (world, now, own) = (self.world.clone(), self.registry.environment().now(), viewer.clone());
-        let work = move || explain(VisibleWorld::new(&own, &world), &object, now);
-        Ok(self.compute(&self.explanation_turn, &viewer, work).await?.0)
+        let work =
+            move || -> Result<Value, ApiError> { Ok(explain(VisibleWorld::new(&own, &world), stored.object()?, now)) };
+        self.compute(&self.explanation_turn, &viewer, work).await?.0
     }
 
     /// Returns a `Connection`.
     pub(crate) async fn connection(&self, viewer: Viewer, query: ConnectionQuery) -> Result<Value, ApiError> {
         let missing = || ApiError::not_implemented("this server cannot explain connections");
         let explainer = self.explain_connection.ok_or_else(missing)?;
-        let object = self.get(&query.pod).await?;
+        let stored = self.get(&query.pod).await?;
+        let _room = self.registry.room(&query.pod, stored.size_bytes())?;
         let (world, own, target) = (self.world.clone(), viewer.clone(), query.target);
         let work = move || -> Result<Value, String> {
+            let object = stored.peek().map_err(|error| error.message().to_owned())?;
             let pod = object.downcast_ref::<Pod>().ok_or("only a pod makes connections")?;
             let mut visible = VisibleWorld::new(&own, &world);
             visible.add(object.clone());
@@ -183,10 +187,10 @@ impl PageService {
     }
 
     /// Reads a whole object. The world has only excerpts.
-    async fn get(&self, permit: &RequestPermit) -> Result<Arc<dyn Object>, ApiError> {
+    async fn get(&self, permit: &RequestPermit) -> Result<Stored, ApiError> {
         let (Outcome::Object(stored) | Outcome::Scale(_, stored)) =
             verbs::get(&self.registry, permit, ReadFrom::Latest).await?;
-        Ok(Arc::from(stored.decode()?))
+        Ok(stored)
     }
 }
 
