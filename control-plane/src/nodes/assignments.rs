@@ -154,10 +154,10 @@ impl AssignmentSet {
     /// Returns the set for `node`.
     #[cfg(test)]
     fn of(world: &World, node: &str) -> Self {
-        Self::of_pods(world, node, world.pods_on_node(node))
+        Self::of_pods(world, node, world.pods_on_node(node), &SentSet::default())
     }
 
-    fn of_pods<'a>(world: &'a World, node: &str, pods: impl Iterator<Item = &'a Pod>) -> Self {
+    fn of_pods<'a>(world: &'a World, node: &str, pods: impl Iterator<Item = &'a Pod>, sent: &SentSet) -> Self {
         let mut set = Self::empty(world);
         for pod in pods {
             let meta = metadata_of(pod);
@@ -174,7 +174,7 @@ impl AssignmentSet {
             }
             for volume in world
                 .volumes_of_pod(pod)
-                .filter(|volume| may_mount(world, node, volume))
+                .filter(|volume| may_mount(world, node, volume) || sent.has_volume(volume))
             {
                 set.add_volume(world, AssignedKind::PersistentVolume, volume);
                 if let Some(source) = storage::csi_source(volume) {
@@ -317,7 +317,14 @@ impl SentSet {
         let pods = world
             .pods_on_node(node)
             .filter(|pod| exists || owners::is_terminating(*pod) || was_sent(pod));
-        AssignmentSet::of_pods(world, node, pods)
+        AssignmentSet::of_pods(world, node, pods, self)
+    }
+
+    /// True if the node has this volume. It keeps it while a pod uses it, so that containers restart after a change of its labels.
+    fn has_volume(&self, volume: &PersistentVolume) -> bool {
+        let meta = metadata_of(volume);
+        let id = (AssignedKind::PersistentVolume, ObjectKey::new("", &meta.name));
+        self.records.get(&id).is_some_and(|record| record.uid == meta.uid)
     }
 
     /// Replaces this set with `next`. Returns the difference, or `None` if there is none. With `complete`, returns the
@@ -634,14 +641,17 @@ mod tests {
         world.apply(Mutation::Put(Arc::new(volume)), 1);
         world.apply(Mutation::Put(Arc::new(claim)), 2);
         world.apply(Mutation::Put(Arc::new(pod)), 3);
-        for (revision, rack, expected) in [(4, "b", false), (5, "a", true)] {
+        let mut sent = SentSet::default();
+        // A volume in use stays when the label changes.
+        for (revision, rack, expected) in [(4, "b", false), (5, "a", true), (6, "b", true)] {
             let meta = json!({"name": "n1", "resourceVersion": revision.to_string(), "labels": {"rack": rack}});
             world.apply(
                 Mutation::Put(Arc::new(decoded::<Node>(&json!({"metadata": meta})))),
                 revision,
             );
-            let is_sent =
-                AssignmentSet::of(&world, "n1").contains(AssignedKind::PersistentVolume, &ObjectKey::new("", "a"));
+            let set = sent.following(&world, "n1");
+            let is_sent = set.contains(AssignedKind::PersistentVolume, &ObjectKey::new("", "a"));
+            sent.advance_to(set, false);
             assert_eq!(is_sent, expected, "{rack}");
         }
     }
