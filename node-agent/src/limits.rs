@@ -303,6 +303,8 @@ pub(crate) const IMAGE_LAYERS_MAX: usize = 128;
 pub(crate) const EXPANDED_VALUE_MAX_BYTES: usize = 1024 * 1024;
 /// Maximum size of a container's variables and command line together, in bytes. Linux starts no program with more than 6 MiB.
 pub(crate) const EXPANDED_WORDS_MAX_BYTES: usize = 8 * 1024 * 1024;
+/// Bytes of its memory limit that a container needs for each byte of these words. containerd takes about as many.
+pub(crate) const MEMORY_PER_BYTE_OF_WORDS: usize = 16;
 /// Size by which a probe's expanded command may exceed its text and its container's variables together, in bytes.
 pub(crate) const PROBE_GROWTH_MAX_BYTES: usize = 4096;
 /// Maximum length of a subPath or a program's name after its references are expanded, in bytes. It is that of Linux.

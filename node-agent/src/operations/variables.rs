@@ -74,6 +74,12 @@ impl OperationContext {
 
 fn apply(context: &Context<'_>, container: &Container, config: &mut ContainerConfig) -> Result<(), ConfigProblem> {
     let words = Words::of(context, container, &mut Budget::of_words())?;
+    let spec = spec_of(context.pod);
+    let containers = spec.containers.len() + spec.init_containers.len() + spec.ephemeral_containers.len();
+    let variables = words.env.iter().flat_map(|(name, value)| [name, value]);
+    let texts = variables.chain(&words.command).chain(&words.args);
+    let bytes = texts.map(String::as_str).map(json_bytes).sum();
+    check_size(bytes, containers, config.resources.memory_limit_bytes)?;
     let expressions = container.volume_mounts.iter();
     for mount in expressions.filter(|mount| !mount.sub_path_expr.is_empty()) {
         let sub_path = words.sub_path(mount)?;
@@ -84,6 +90,34 @@ fn apply(context: &Context<'_>, container: &Container, config: &mut ContainerCon
     }
     (config.env, config.command, config.args) = (words.env, words.command, words.args);
     Ok(())
+}
+
+/// Returns about the size of a text in Go's JSON, in which a runtime keeps and copies it.
+fn json_bytes(text: &str) -> usize {
+    let sizes = text.chars().map(|letter| match letter {
+        '"' | '\\' | '\n' | '\r' | '\t' => 2,
+        _ if letter.is_control() || matches!(letter, '<' | '>' | '&' | '\u{2028}' | '\u{2029}') => 6,
+        _ => letter.len_utf8(),
+    });
+    sizes.sum::<usize>() + 2
+}
+
+/// Limits the words of one of a pod's `containers`. The runtime copies them for each start, hook and probe, outside the pod's limit.
+fn check_size(bytes: usize, containers: usize, memory_limit_bytes: i64) -> Result<(), ConfigProblem> {
+    let share = limits::EXPANDED_WORDS_MAX_BYTES / containers.max(1);
+    let limit = usize::try_from(memory_limit_bytes).ok().filter(|limit| *limit > 0);
+    let most = limit.map_or(share, |limit| share.min(limit / limits::MEMORY_PER_BYTE_OF_WORDS));
+    if bytes <= most {
+        return Ok(());
+    }
+    let remedy = if most < share {
+        "raise the memory limit"
+    } else {
+        "put large values into a volume"
+    };
+    Err(ConfigProblem(format!(
+        "the variables and the command take {bytes} bytes, but only {most} fit; {remedy}, or turn off enableServiceLinks"
+    )))
 }
 
 fn read_all(volumes: &Path, wanted: Vec<FileKeySelector>) -> Result<EnvFiles, ConfigProblem> {
@@ -119,6 +153,15 @@ fn read_beneath(volume: &Path, path: &str) -> io::Result<String> {
 mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
+
+    #[test]
+    fn words_must_fit_the_memory_limit_and_the_share_of_the_pod() {
+        let [plain, escaped] = ["a", "<"].map(|letter| json_bytes(&letter.repeat(500_000)));
+        check_size(plain, 10, 32 << 20).unwrap();
+        check_size(escaped, 1, 0).unwrap();
+        check_size(escaped, 1, 32 << 20).unwrap_err();
+        check_size(escaped, 10, 0).unwrap_err();
+    }
 
     #[test]
     fn only_files_of_the_volume_are_read() {
