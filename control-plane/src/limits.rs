@@ -53,7 +53,7 @@ pub const NAMESPACE_BYTES_A_RESERVE_BYTE: usize = 16;
 pub const NODE_EVENT_MAX_BYTES: usize = 32 << 10;
 
 /// Largest footprint of a new mirror pod, in bytes.
-pub const MIRROR_POD_MAX_BYTES: usize = 128 << 10;
+pub const MIRROR_POD_MAX_BYTES: usize = 256 << 10;
 
 /// Shortest prefix of an IPv4 pod range that a node may ask for, in bits. The range holds about 1,000 pods.
 pub const NODE_POD_PREFIX_V4_MIN_BITS: u8 = 22;
@@ -856,11 +856,7 @@ pub const RECONCILE_RETRY_MAX_MS: u64 = 10_000;
 /// Maximum number of concurrent reconciles.
 pub const RECONCILES_CONCURRENT: usize = 64;
 
-/// Footprint of the writes of running reconciles from which a large one is repeated later, in bytes. Those that wait for webhooks
-/// have as much again.
-pub const HELD_WRITES_BYTES: usize = 32 << 20;
-
-/// Footprint up to which the writes of a reconcile do not count for [`HELD_WRITES_BYTES`], in bytes.
+/// Footprint up to which the writes of a reconcile never wait for those of others, in bytes.
 pub const SMALL_RECONCILE_BYTES: usize = 256 << 10;
 
 /// Number of reconciles after which the controllers let other tasks run.

@@ -44,7 +44,7 @@ fn is_of_kubernetes(message: &Message) -> bool {
     group.is_some_and(|group| !group.contains('.') || group.ends_with(".k8s.io"))
 }
 
-fn group_and_version(package: &str) -> (&str, &str) {
+pub(crate) fn group_and_version(package: &str) -> (&str, &str) {
     let mut parts = package.split('.').skip(1);
     let (Some(group), Some(version)) = (parts.next(), parts.next()) else {
         panic!("package {package} is not named kubernetes.GROUP.VERSION");

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use crate::descriptors::{Message, Shape, ValueType};
+use crate::modules::group_and_version;
+use crate::{json, names};
 
 /// Messages that server-side apply always treats as one value: references, because their parts are meaningless alone,
 /// and selectors, because each requirement changes the selected set.
@@ -48,6 +50,18 @@ pub(crate) fn generate(messages: &BTreeMap<String, Message>) -> String {
     code
 }
 
+/// Returns the expression for the size of a message's type. The parts of a custom resource's schema have no types.
+fn size_of_type(message: &Message) -> String {
+    if json::SCHEMAS.contains(&message.full_name.as_str()) {
+        return "0".to_owned();
+    }
+    let (group, version) = group_and_version(&message.package);
+    format!(
+        "size_of::<crate::api::{group}::{version}::{}>()",
+        names::message(&message.name)
+    )
+}
+
 fn write_message(code: &mut String, full_name: &str, message: &Message) {
     let form = match message.name.as_str() {
         "Time" | "MicroTime" => "DateTime",
@@ -83,9 +97,10 @@ fn write_message(code: &mut String, full_name: &str, message: &Message) {
             always |= 1 << place;
         }
     }
+    let size_bytes = size_of_type(message);
     let _ = writeln!(
         code,
-        "static {}: MessageSchema = MessageSchema {{ full_name: {full_name:?}, name: {:?}, doc: {:?}, kind: {kind}, form: JsonForm::{form}, atomic: {}, places: &{places:?}, always: {always}, fields: &[",
+        "static {}: MessageSchema = MessageSchema {{ full_name: {full_name:?}, name: {:?}, doc: {:?}, kind: {kind}, form: JsonForm::{form}, atomic: {}, places: &{places:?}, always: {always}, size_bytes: {size_bytes}, fields: &[",
         ident(full_name),
         message.name,
         message.doc,

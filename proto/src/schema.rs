@@ -25,6 +25,8 @@ pub struct MessageSchema {
     pub places: &'static [u8],
     /// Bit mask of the fields that are always written. There are at most 64.
     pub always: u64,
+    /// Size of its type in bytes. It has room for all single messages below it, also if they are absent.
+    pub size_bytes: usize,
 }
 
 /// A kind of object.

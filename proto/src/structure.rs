@@ -35,7 +35,12 @@ fn bytes_within(schema: &MessageSchema, mut encoded: &[u8], depth: usize) -> usi
             && inner.form == JsonForm::Object
             && depth > 0
         {
-            bytes += bytes_within(inner, content, depth - 1);
+            let least = if field.shape == Shape::List {
+                inner.size_bytes
+            } else {
+                0
+            };
+            bytes += bytes_within(inner, content, depth - 1).max(least);
         }
     }
     bytes
@@ -56,4 +61,20 @@ pub fn take_field<'a>(encoded: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
     let (content, rest) = encoded.split_at_checked(length)?;
     *encoded = rest;
     Some((number, content))
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+    use crate::api::core::v1::{Pod, Volume};
+
+    #[test]
+    fn an_empty_item_counts_with_the_size_of_its_type() {
+        let mut pod = Pod::default();
+        pod.spec.get_or_insert_default().volumes = vec![Volume::default(); 100];
+        let schema = crate::schema::kind("", "v1", "Pod").unwrap();
+        assert!(structure_bytes(schema, &pod.encode_to_vec()) >= 100 * size_of::<Volume>());
+    }
 }

@@ -20,7 +20,7 @@ impl HeldWrites {
         if bytes <= limits::SMALL_RECONCILE_BYTES {
             return Some(0);
         }
-        (self.0 < limits::HELD_WRITES_BYTES).then(|| {
+        (self.0 < limits::scaled::HELD_WRITES_BYTES.now()).then(|| {
             self.0 += bytes;
             bytes
         })
@@ -47,7 +47,9 @@ mod tests {
     #[test]
     fn large_writes_wait_for_room_and_small_ones_do_not() {
         let (mut held, large) = (HeldWrites::default(), creates(limits::SMALL_RECONCILE_BYTES));
-        let first = held.hold(&creates(limits::HELD_WRITES_BYTES)).expect("one always fits");
+        let first = held
+            .hold(&creates(limits::scaled::HELD_WRITES_BYTES.now()))
+            .expect("one always fits");
         assert_eq!(held.hold(&large), None);
         assert_eq!(held.hold(&creates(100)), Some(0));
         held.release(first);

@@ -20,6 +20,10 @@ const NODES: Scaled = Scaled::linear((AMPLE_MEMORY_MIB / NODE_MEMORY_MIB) as usi
 /// Estimated memory of the objects that requests have decoded in one stage, in bytes. A write makes several copies of each.
 pub(crate) const WORKING_BYTES: Scaled = Scaled::new(256 << 20, 16 << 20);
 
+/// Footprint of the writes of running reconciles from which a large one is repeated later, in bytes. Those that wait for webhooks
+/// have as much again.
+pub(crate) const HELD_WRITES_BYTES: Scaled = Scaled::new(32 << 20, 8 << 20);
+
 /// Unfinished messages of users, in bytes.
 pub(crate) const USERS_UNFINISHED_BYTES: Shares =
     Shares::new(PORT_UNFINISHED_BYTES / UNFINISHED_SHARES, 6 << 20, 18 << 20).reserving(128 << 10, 256);
