@@ -249,7 +249,7 @@ pub(super) fn cases() -> Vec<Case> {
             "a JSON patch whose copies double",
             JSON_PATCH,
             format!("[{doubling}]").into(),
-            (422, "Invalid"),
+            bad,
         ),
         patch(
             "a JSON patch that copies again and again",
