@@ -199,9 +199,7 @@ class Site:
         machine = self.follower()
         self.machines.remove(machine)
         self.interrupted(machine, "trireme uninstall --yes")
-        if wait_for("the status", self.status) and self.has_member(machine):
-            print(f"    {machine.name} could not leave without a leader; removing it", flush=True)
-            self.machines[0].run(f"trireme cluster remove {machine.name}")
+        wait_for(f"the removal of {machine.name}", lambda: self.status() and not self.has_member(machine))
         self.machines[0].run(f"trireme delete node {machine.name}")
         self.purge(machine)
 

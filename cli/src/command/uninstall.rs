@@ -36,7 +36,7 @@ const CONFIG_MODE: u32 = 0o600;
   trireme uninstall agent --yes --delete-volumes
 
 The data directories are those in /etc/trireme/config.yaml. The command lists what it deletes, and asks. Mounted directories in them
-are not deleted.")]
+are not deleted. A server first leaves its cluster. If it cannot, nothing is deleted without --force.")]
 pub(crate) struct UninstallArgs {
     /// Remove only this one (default: both)
     #[arg(value_enum)]
@@ -47,6 +47,9 @@ pub(crate) struct UninstallArgs {
     /// Also delete the persistent volumes of this machine
     #[arg(long)]
     delete_volumes: bool,
+    /// Delete a server's data even if it cannot leave its cluster
+    #[arg(long)]
+    force: bool,
 }
 
 /// A daemon that is to be removed.
@@ -79,6 +82,9 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     let installed: Vec<Installed> = found.iter().map(|one| one.installed.clone()).collect();
     let contents = contents(&installed, args.delete_volumes);
     let standing = membership.as_ref().map_or(Standing::Unknown, Membership::standing);
+    if standing == Standing::Unknown && server.is_some_and(|server| server.installed.has_run()) && !args.force {
+        return Err(still_member("its cluster does not answer"));
+    }
     print(&describe(&installed, standing, &contents))?;
     if !args.yes && !is_confirmed()? {
         return Err(Failure::new(Exit::Other, "nothing was changed").into());
@@ -86,8 +92,16 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     let progress = Progress::start();
     // The agent first: its pods need the servers to end properly.
     for one in found.iter().rev() {
-        if let (Daemon::Server, Some(membership)) = (one.installed.daemon, &membership) {
-            membership.leave(&progress).await;
+        if let (Daemon::Server, Some(membership)) = (one.installed.daemon, &membership)
+            && let Err(error) = membership.leave(&progress).await
+        {
+            if !args.force {
+                return Err(still_member(&format!("{error:#}")));
+            }
+            warn(format!(
+                "the cluster still counts this server; run on another one: trireme cluster remove {}",
+                one.installed.name
+            ));
         }
         stop(one, &progress).await?;
     }
@@ -108,6 +122,14 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     remove_files(&installed).await?;
     progress.step("done");
     Ok(())
+}
+
+/// Returns the error for a server that cannot leave. The others may need its vote, or a recovery may need its data.
+fn still_member(why: &str) -> anyhow::Error {
+    let message = format!("the server cannot leave its cluster, so nothing was deleted: {why}");
+    Failure::new(Exit::Unavailable, message)
+        .help("start the servers and run the command again; or pass --force if the cluster does not need this server's data")
+        .into()
 }
 
 /// Reads the settings of a daemon, and looks into its data directory.
@@ -264,10 +286,10 @@ impl Membership {
     }
 
     /// Removes the server from the cluster, so that the others do not wait for it.
-    async fn leave(&self, progress: &Progress) {
+    async fn leave(&self, progress: &Progress) -> Result<()> {
         let members = &self.status.members;
-        let Some(own) = self.own() else {
-            return;
+        let Some(own) = self.own().filter(|_| members.len() > 1) else {
+            return Ok(());
         };
         let heir = members
             .iter()
@@ -279,15 +301,9 @@ impl Membership {
             }
             remove_member(&self.session, own.id).await
         };
-        if members.len() < 2 {
-            return;
-        }
-        match tokio::time::timeout(limits::FAREWELL_TIMEOUT, leave).await {
-            Ok(Ok(())) => progress.step(format!("{} has left the cluster", own.name)),
-            _ => warn(format!(
-                "the cluster still counts this server; run on another one: trireme cluster remove {}",
-                own.name
-            )),
-        }
+        let left = tokio::time::timeout(limits::FAREWELL_TIMEOUT, leave).await;
+        left.context("a majority of the servers did not answer")??;
+        progress.step(format!("{} has left the cluster", own.name));
+        Ok(())
     }
 }
