@@ -183,23 +183,12 @@ impl Query {
             owner = target;
         }
         for record in &content.records {
-            push(&mut answer, &owner, record)?;
+            push(&mut answer, &owner, record, domain)?;
         }
         let mut authority = answer.authority();
         if content.records.is_empty() {
             // Clients remember for this long that a name does not exist (RFC 2308).
-            let apex = name(domain)?;
-            let ttl = Ttl::from_secs(limits::DNS_TTL_SECONDS);
-            let soa = Soa::new(
-                name(&format!("ns.dns.{domain}"))?,
-                name(&format!("hostmaster.{domain}"))?,
-                Serial(1),
-                ttl,
-                ttl,
-                ttl,
-                ttl,
-            );
-            authority.push((apex, limits::DNS_TTL_SECONDS, soa))?;
+            authority.push((name(domain)?, limits::DNS_TTL_SECONDS, soa(domain)?))?;
         }
         let mut additional = authority.additional();
         for (target, address) in &content.additional {
@@ -233,10 +222,20 @@ fn name(text: &str) -> Result<Name<Vec<u8>>, ComposeError> {
     Name::vec_from_str(text).map_err(|_| ComposeError)
 }
 
+fn soa(domain: &str) -> Result<Soa<Name<Vec<u8>>>, ComposeError> {
+    let (server, mailbox) = (
+        name(&format!("ns.dns.{domain}"))?,
+        name(&format!("hostmaster.{domain}"))?,
+    );
+    let ttl = Ttl::from_secs(limits::DNS_TTL_SECONDS);
+    Ok(Soa::new(server, mailbox, Serial(1), ttl, ttl, ttl, ttl))
+}
+
 fn push<T: Composer>(
     answer: &mut AnswerBuilder<T>,
     owner: &Name<Vec<u8>>,
     record: &Record,
+    domain: &str,
 ) -> Result<(), ComposeError> {
     let ttl = limits::DNS_TTL_SECONDS;
     match record {
@@ -244,6 +243,7 @@ fn push<T: Composer>(
         Record::Address(IpAddr::V6(address)) => answer.push((owner, ttl, Aaaa::new(*address)))?,
         Record::Service { port, target } => answer.push((owner, ttl, Srv::new(0, 100, *port, name(target)?)))?,
         Record::Pointer(target) => answer.push((owner, ttl, Ptr::new(name(target)?)))?,
+        Record::Authority => answer.push((owner, ttl, soa(domain)?))?,
         Record::Text(text) => {
             let text: Txt<Vec<u8>> = Txt::build_from_slice(text.as_bytes()).map_err(|_| ComposeError)?;
             answer.push((owner, ttl, text))?;
@@ -260,6 +260,7 @@ pub(crate) fn has_type(record: &Record, rtype: Rtype) -> bool {
         Record::Service { .. } => Rtype::SRV,
         Record::Pointer(_) => Rtype::PTR,
         Record::Text(_) => Rtype::TXT,
+        Record::Authority => Rtype::SOA,
     };
     rtype == own || rtype == Rtype::ANY
 }

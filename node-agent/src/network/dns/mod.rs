@@ -264,6 +264,8 @@ mod tests {
             ("alias.shop.svc.cluster.local", Rtype::CNAME, Rcode::NOERROR, 1, 1),
             ("dead.shop.svc.cluster.local", Rtype::A, Rcode::NXDOMAIN, 1, 1),
             ("circle.shop.svc.cluster.local", Rtype::A, Rcode::SERVFAIL, 0, 0),
+            ("cluster.local", Rtype::SOA, Rcode::NOERROR, 1, 0),
+            ("cluster.local", Rtype::A, Rcode::NOERROR, 0, 1),
             ("example.org", Rtype::A, Rcode::SERVFAIL, 0, 0),
         ] {
             let response = ask(&network, query(name, rtype, Some(1232)), true).await;

@@ -40,6 +40,8 @@ pub(crate) enum Record {
     Pointer(String),
     /// `TXT`.
     Text(&'static str),
+    /// `SOA` of the cluster's domain.
+    Authority,
 }
 
 /// Records that a client wants of a name of a service or an endpoint.
@@ -111,7 +113,7 @@ pub(crate) fn look_up(state: &NetworkState, labels: &[String], selection: &mut S
     };
     let name: Vec<&str> = labels[..at].iter().map(String::as_str).collect();
     match name[..] {
-        [] => exists(),
+        [] => Found::Records(vec![Record::Authority]),
         ["dns-version"] => Found::Records(vec![Record::Text(SPECIFICATION)]),
         ["svc" | "pod"] => exists(),
         [namespace, "svc" | "pod"] if has_services(state, namespace) => exists(),
@@ -519,6 +521,7 @@ mod tests {
                     Record::Service { port, target } => format!("{port} {target}"),
                     Record::Pointer(name) => name.clone(),
                     Record::Text(text) => (*text).to_owned(),
+                    Record::Authority => "SOA".to_owned(),
                 });
                 texts.collect::<Vec<_>>().join(",")
             }
@@ -550,7 +553,7 @@ mod tests {
             ("none.shop.svc.cluster.local", "!"),
             ("shop.svc.cluster.local", "-"),
             ("none.svc.cluster.local", "!"),
-            ("cluster.local", "-"),
+            ("cluster.local", "SOA"),
             ("a.b.c.d.shop.svc.cluster.local", "!"),
             ("10-1-2-3.shop.pod.cluster.local", "10.1.2.3"),
             ("fd00--7.shop.pod.cluster.local", "fd00::7"),
