@@ -22,7 +22,7 @@ use trireme_logic::{
 
 use super::{
     accept::{Form, choose},
-    not_acceptable, refusal, served_by,
+    as_line, not_acceptable, refusal, served_by,
     stored::Stored,
 };
 use crate::{
@@ -66,7 +66,7 @@ struct Older {
 impl Older {
     fn new<T: Message + Serialize>(document: &Typed<T>) -> Self {
         Self {
-            json: document.to_json().into(),
+            json: as_line(document.to_json()).into(),
             protobuf: document.to_protobuf().into(),
         }
     }
@@ -120,7 +120,7 @@ impl Aggregated {
             Stored::new(&if form.media_type == PROTOBUF {
                 document.to_protobuf()
             } else {
-                document.to_json()
+                as_line(document.to_json())
             })
         });
         Some(stored.answer(request.headers(), content_type, CACHE))

@@ -69,8 +69,14 @@ fn not_acceptable(offered: &[&str]) -> Response {
 }
 
 fn status_answer(code: StatusCode, status: &Status) -> Response {
-    let body = trireme_proto::json::encode(status).unwrap_or_default();
+    let body = as_line(trireme_proto::json::encode(status).unwrap_or_default());
     (code, [(header::CONTENT_TYPE, "application/json")], body).into_response()
+}
+
+/// Ends JSON with a newline, as Kubernetes does. Some clients read all responses by lines, and drop an unfinished one.
+fn as_line(mut json: Vec<u8>) -> Vec<u8> {
+    json.push(b'\n');
+    json
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ async fn every_path_of_the_root_that_is_ours_answers() {
             let (status, headers, body) = ask(path, &[]).await;
             assert_eq!(status, 200, "{path}");
             assert_eq!(headers["content-type"], "application/json");
-            assert!(json(&body)["kind"].is_string(), "{path}");
+            assert!(json(&body)["kind"].is_string() && body.ends_with(b"}\n"), "{path}");
         }
     }
     assert_eq!(ask("/apis/nobody", &[]).await.0, 404);
