@@ -121,14 +121,29 @@ pub(crate) async fn complete(args: CompleteArgs, connect: &ConnectArgs) -> Resul
 
 /// Formats a candidate for a shell. Bash replaces only what follows the last `=` or `:`.
 fn shown(candidate: &Candidate, shell: Shell, typed: &str, replaced: &str) -> String {
+    // Tenants choose the names of objects, and those of roles can contain any character.
+    if candidate.value.contains(char::is_control) {
+        return String::new();
+    }
     let help = candidate.help.lines().next().unwrap_or_default();
     match shell {
         Shell::Bash => {
             let kept = typed.strip_suffix(replaced).map_or(0, str::len);
-            format!("{}\n", candidate.value.get(kept..).unwrap_or(&candidate.value))
+            escaped(candidate.value.get(kept..).unwrap_or(&candidate.value), '\\') + "\n"
         }
-        Shell::Fish | Shell::Powershell | Shell::Zsh => format!("{}\t{help}\n", candidate.value),
+        Shell::Powershell => format!("{}\t{help}\n", escaped(&candidate.value, '`')),
+        // These quote what they insert.
+        Shell::Fish | Shell::Zsh => format!("{}\t{help}\n", candidate.value),
     }
+}
+
+/// Puts `escape` before each character that can have a meaning for a shell.
+fn escaped(word: &str, escape: char) -> String {
+    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:=,@+~".contains(letter);
+    let letters = word
+        .chars()
+        .flat_map(|letter| [(!is_plain(letter)).then_some(escape), Some(letter)]);
+    letters.flatten().collect()
 }
 
 #[cfg(test)]
@@ -147,5 +162,20 @@ mod tests {
             "--output=yaml\n"
         );
         assert_eq!(shown(&candidate, Shell::Fish, "--output=y", ""), "--output=yaml\tx\n");
+    }
+
+    #[test]
+    fn a_name_cannot_become_a_command() {
+        for (value, shell, expected) in [
+            ("a;$(b) *", Shell::Bash, "a\\;\\$\\(b\\)\\ \\*\n"),
+            ("a;b", Shell::Powershell, "a`;b\t\n"),
+            ("a\nb", Shell::Zsh, ""),
+        ] {
+            let candidate = Candidate {
+                value: value.to_owned(),
+                help: String::new(),
+            };
+            assert_eq!(shown(&candidate, shell, "", ""), expected);
+        }
     }
 }
