@@ -150,6 +150,15 @@ impl Undo<'_> {
 
     /// Creates a deleted object again. It gets a new uid, and no owner, because the old one may be gone.
     async fn create(&self, resource: &ApiResource, old: &Object) -> Result<()> {
+        if resource.plural == "certificatesigningrequests" {
+            let message = format!(
+                "{} is not restored, because it would be approved with your rights",
+                old.title()
+            );
+            return Err(Failure::new(Exit::Invalid, message)
+                .help("let its author create it again")
+                .into());
+        }
         let object = Object::new(without_assignments(old.value()))?;
         let place = reference(resource, old.namespace(), "");
         let created = self.resources.create(&place, &object, &self.options).await?;

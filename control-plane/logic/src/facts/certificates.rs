@@ -45,6 +45,8 @@ const NODE_NAME_PREFIX: &str = "system:node:";
 pub struct RequestedIdentity {
     /// Organisations, which become groups.
     pub organizations: Vec<String>,
+    /// The subject has an organisational unit. In a node's certificate, that names the installation of the agent.
+    pub has_unit: bool,
     /// Common name, which becomes the user name.
     pub common_name: String,
     /// Host names.
@@ -72,6 +74,7 @@ impl RequestedIdentity {
         let subject = &request.certification_request_info.subject;
         let mut identity = Self {
             organizations: subject.iter_organization().map(text).collect::<Result<_, _>>()?,
+            has_unit: subject.iter_organizational_unit().next().is_some(),
             ..Self::default()
         };
         let mut common_names = subject.iter_common_name();
@@ -159,6 +162,10 @@ pub fn check(signer: &str, identity: &RequestedIdentity, usages: &[String]) -> R
     }
     if identity.common_name == FRONT_PROXY {
         return Err(format!("the name {FRONT_PROXY} belongs to the API servers"));
+    }
+    // Every reader of nodes knows the id of an installation. Only a join proves it.
+    if identity.has_unit && identity.organizations.iter().any(|group| group == NODE_GROUP) {
+        return Err("the subject of a node must have no organizational unit".to_owned());
     }
     match signer {
         CLIENT_SIGNER => check_client_usages(usages),
@@ -269,6 +276,20 @@ mod tests {
         assert_eq!(identity.common_name, "robot");
         assert_eq!(identity.organizations, Vec::<String>::new());
         assert!(RequestedIdentity::parse(b"none").is_err());
+    }
+
+    #[test]
+    fn no_request_chooses_the_installation_of_a_node() {
+        let mut identity = RequestedIdentity {
+            has_unit: true,
+            ..node()
+        };
+        let usages = usages(&[CLIENT_AUTH, DIGITAL_SIGNATURE]);
+        for signer in [CLIENT_SIGNER, NODE_CLIENT_SIGNER] {
+            assert!(check(signer, &identity, &usages).is_err(), "{signer}");
+        }
+        identity.organizations.clear();
+        assert_eq!(check(CLIENT_SIGNER, &identity, &usages), Ok(()));
     }
 
     #[test]

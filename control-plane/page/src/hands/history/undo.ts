@@ -25,6 +25,9 @@ export async function revert(target: Target, seen: Json, wanted: Json) {
 }
 
 /** Creates a deleted object again. It gets a new uid, and no owner. */
-export function restore({ kind, namespace }: Target, old: Json) {
+export async function restore({ kind, namespace }: Target, old: Json) {
+  if (kind.kind === 'CertificateSigningRequest') {
+    throw new Error('The request would be approved with your rights. Let its author create it again.');
+  }
   return request(collectionPath(kind, namespace), { method: 'POST', body: restorable(old), query });
 }
