@@ -360,6 +360,8 @@ fn reason_for(identity: &Identity, info: &RequestInfo, selected: &Selected) -> O
     let access = info.access(selected.name.as_deref());
     match node_name_of(identity) {
         Some(NodeName::Taken) => return None,
+        // Its join token may be revoked, so it writes no events and no mirror pods.
+        Some(NodeName::Free) if access.group.is_empty() && access.verb != "get" => return None,
         Some(NodeName::Free) => return may_by_standing(identity.user_info(), access).then(String::new),
         Some(NodeName::Own) | None => {}
     }

@@ -46,12 +46,19 @@ impl NodeObjects for WorldNodeObjects {
     }
 
     fn name_of(&self, node: &str, installation: Option<&str>) -> NodeName {
-        let name_in = |world: &World| match world.get::<Node>(&ObjectKey::new("", node)) {
-            Some(node) if is_registered_by(node, installation) => NodeName::Own,
-            Some(node) if !belongs_to(node, installation) => NodeName::Taken,
-            Some(_) | None => NodeName::Free,
-        };
-        self.0.upgrade().map_or(NodeName::Free, |world| world.read(name_in))
+        let world = self.0.upgrade();
+        world.map_or(NodeName::Free, |world| {
+            world.read(|world| name_in(world, node, installation))
+        })
+    }
+}
+
+/// Returns how a node's name relates to an installation of the agent.
+pub(crate) fn name_in(world: &World, node: &str, installation: Option<&str>) -> NodeName {
+    match world.get::<Node>(&ObjectKey::new("", node)) {
+        Some(node) if is_registered_by(node, installation) => NodeName::Own,
+        Some(node) if !belongs_to(node, installation) => NodeName::Taken,
+        Some(_) | None => NodeName::Free,
     }
 }
 

@@ -1,7 +1,7 @@
 //! State of the node agents that are connected to the cluster: sessions, heartbeats, pod assignments, resource usage and the
 //! tunnel to pods.
 
-mod access;
+pub(crate) mod access;
 pub(crate) mod assignments;
 mod connection;
 pub(crate) mod forwarding;

@@ -67,7 +67,7 @@ impl Registry {
     }
 
     /// Refuses an agent that has not registered before its join token was revoked. Returns true if the agent has a record.
-    pub(super) async fn check_enrolment(&self, agent: &Identity) -> Result<bool, ApiError> {
+    pub(crate) async fn check_enrolment(&self, agent: &Identity) -> Result<bool, ApiError> {
         let name = agent.name();
         let Some((enrolment, _)) = self.read_enrolment(&key_of(name, agent.installation())).await? else {
             return Ok(false);

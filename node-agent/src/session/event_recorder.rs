@@ -11,7 +11,7 @@ use crate::runtime::PodIdentity;
 use crate::time::{Moment, Now, Tick};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use trireme_proto::api::core::v1::{Event, EventSource, ObjectReference};
 use trireme_proto::api::meta::v1::ObjectMeta;
 
@@ -80,10 +80,10 @@ impl EventRecorder {
             .collect()
     }
 
-    /// Stores queued events while the agent runs.
-    pub(super) async fn run(self, cluster: Cluster, node: String) {
+    /// Stores queued events while the agent runs. They wait for the node's registration, because servers refuse earlier ones.
+    pub(super) async fn run(self, cluster: Cluster, mut is_registered: watch::Receiver<bool>, node: String) {
         let mut memory = Memory::default();
-        loop {
+        while is_registered.wait_for(|registered| *registered).await.is_ok() {
             let Some(queued) = self.waiting().pop_front() else {
                 self.shared.changed.notified().await;
                 continue;

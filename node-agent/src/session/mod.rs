@@ -118,7 +118,10 @@ pub(crate) fn start(
 ) -> JoinSet<()> {
     let name = reports.node.borrow().metadata.as_ref().map(|meta| meta.name.clone());
     let (mut tasks, is_registered) = start_essentials(cluster, reports, reporter, events);
-    tasks.spawn(recorder.clone().run(cluster.clone(), name.unwrap_or_default()));
+    let events = recorder
+        .clone()
+        .run(cluster.clone(), is_registered.clone(), name.unwrap_or_default());
+    tasks.spawn(events);
     tasks.spawn(network::run(cluster.clone(), is_registered, network.clone()));
     tasks.spawn(identity::renew_forever(cluster.clone()));
     tasks

@@ -53,7 +53,7 @@ use trireme_store::kv::{Kv, Revision};
 use self::feed::{Feed, FeedKey, Feeds, NodeAgentRoute};
 use super::resources::watch_wire::frame;
 use crate::{
-    auth::{Budget, Peer, Permit, Slot, caller_of},
+    auth::{Budget, NodeName, Peer, Permit, Slot, caller_of},
     handlers::AccountTokens,
     limits::{
         AGENT_VERSION_LOGGED_CHARS, ASSIGNMENTS_DEBOUNCE, FEED_MESSAGE_BYTES, NODE_HEARTBEAT_PERIOD,
@@ -61,6 +61,7 @@ use crate::{
         STATUS_REPORTS_CONCURRENT_BYTES,
     },
     nodes::{
+        access::name_in,
         assignments::{AssignmentSet, Difference, Messages, SentSet},
         heartbeats::Heartbeats,
         leader_contact::LeaderContact,
@@ -156,7 +157,9 @@ impl NodeAgent for NodeAgentService {
             tokio::select! {
                 () = service.serve_session((&permit, &node), incoming, commands) => {}
                 // The agent will register the node again.
-                () = service.node_removed(&node, &uid) => tracing::info!(node, "node deleted"),
+                () = service.node_removed(&node, &uid, permit.identity().installation()) => {
+                    tracing::info!(node, "node deleted, or taken from its agent");
+                }
             }
             service.sessions.close(&node, session);
             tracing::info!(node, session, "node disconnected");
@@ -175,7 +178,7 @@ impl NodeAgent for NodeAgentService {
         // a pod that no longer exists (kubernetes#59848).
         let revision = latest_revision(&*self.kv).await?;
         self.world.wait_for(revision).await?;
-        self.require_own_name(&permit)?;
+        self.is_registered(&permit)?;
         let (key, service) = (feed_key(&permit, "Assignments")?, self.clone());
         let work = move |feed: Feed| async move { service.stream_assignments(&permit, &feed).await };
         Ok(self.respond_with_feed(key, slot, budget_of(&request), work)?)
@@ -190,7 +193,7 @@ impl NodeAgent for NodeAgentService {
         // The first state must hold all policies that were made before this call.
         let revision = latest_revision(&*self.kv).await?;
         self.network.reached(revision).await;
-        self.require_own_name(&permit)?;
+        self.is_registered(&permit)?;
         let (key, service) = (feed_key(&permit, "Network")?, self.clone());
         let (budget, requests) = (budget_of(&request), request.into_inner());
         let work = move |feed: Feed| async move { service.stream_network(&permit, requests, &feed).await };
@@ -202,8 +205,8 @@ impl NodeAgent for NodeAgentService {
         request: Request<ReportStatusRequest>,
     ) -> Result<Response<ReportStatusResponse>, Status> {
         let permit = node_permit(&request)?;
-        self.require_own_name(&permit)?;
         let _slot = self.admit_call(&permit)?;
+        self.require_agent(&permit).await?;
         let bytes = bytes_at_a_time(&request.get_ref().pods);
         let _seat = self.registry.acquire_seat(&permit, bytes).await?;
         for volume in &request.get_ref().removed_volumes {
@@ -239,7 +242,7 @@ impl NodeAgent for NodeAgentService {
         request: Request<Streaming<SendLogsRequest>>,
     ) -> Result<Response<SendLogsResponse>, Status> {
         let permit = node_permit(&request)?;
-        self.require_own_name(&permit)?;
+        self.require_agent(&permit).await?;
         let mut frames = request.into_inner();
         if let Some(first) = frames.message().await? {
             let user = self
@@ -256,7 +259,7 @@ impl NodeAgent for NodeAgentService {
         request: Request<Streaming<StreamFrame>>,
     ) -> Result<Response<Self::ServeStreamStream>, Status> {
         let permit = node_permit(&request)?;
-        self.require_own_name(&permit)?;
+        self.require_agent(&permit).await?;
         let mut frames = request.into_inner();
         let Some(StreamFrame {
             frame: Some(Frame::Answer(answer)),
@@ -283,7 +286,7 @@ impl NodeAgent for NodeAgentService {
         request: Request<CreatePodTokenRequest>,
     ) -> Result<Response<CreatePodTokenResponse>, Status> {
         let permit = node_permit(&request)?;
-        self.require_own_name(&permit)?;
+        self.require_agent(&permit).await?;
         let wanted = request.into_inner();
         let pod = ObjectKey::new(wanted.namespace.as_str(), wanted.pod.as_str());
         let node = permit.require_node()?;
@@ -408,25 +411,37 @@ impl NodeAgentService {
         self.sessions.admit_call(permit.require_node()?)
     }
 
-    /// Refuses an agent whose node name belongs to another installation.
-    fn require_own_name(&self, permit: &Permit) -> Result<(), ApiError> {
-        let name = permit.require_node()?;
-        let installation = permit.identity().installation();
-        let node_key = ObjectKey::new("", name);
-        let is_own = |world: &World| {
-            world
-                .get::<Node>(&node_key)
-                .is_none_or(|node| belongs_to(node, installation))
-        };
-        if self.world.read(is_own) {
-            Ok(())
-        } else {
-            Err(name_taken(name))
+    /// Returns true if the caller has registered its node. Refuses it if the name belongs to another installation.
+    fn is_registered(&self, permit: &Permit) -> Result<bool, ApiError> {
+        let (name, installation) = (permit.require_node()?, permit.identity().installation());
+        match self.world.read(|world| name_in(world, name, installation)) {
+            NodeName::Own => Ok(true),
+            NodeName::Free => Ok(false),
+            NodeName::Taken => Err(name_taken(name)),
         }
     }
 
-    /// Returns when the node's object with this uid is deleted and its agent has ended its pods.
-    async fn node_removed(&self, node: &str, uid: &str) {
+    /// Refuses a caller that has not registered its node: its join token may be revoked. The agent of a deleted node passes, because
+    /// it still ends its pods.
+    async fn require_agent(&self, permit: &Permit) -> Result<(), ApiError> {
+        if self.is_registered(permit)? {
+            return Ok(());
+        }
+        // The agent can have registered at another server just now.
+        self.world.wait_for(latest_revision(&*self.kv).await?).await?;
+        let name = permit.require_node()?;
+        let is_missing = self
+            .world
+            .read(|world| world.get::<Node>(&ObjectKey::new("", name)).is_none());
+        if self.is_registered(permit)? || (is_missing && !self.registry.check_enrolment(permit.identity()).await?) {
+            return Ok(());
+        }
+        Err(ApiError::forbidden(format!("node \"{name}\" is not registered")))
+    }
+
+    /// Returns when the node's object with this uid is deleted and its agent has ended its pods, or when it belongs to another
+    /// installation.
+    async fn node_removed(&self, node: &str, uid: &str, installation: Option<&str>) {
         let wakeup = self.world.node_wakeup(node);
         loop {
             // Subscribe before reading the world, so that no change is missed.
@@ -434,7 +449,7 @@ impl NodeAgentService {
             let is_removed = self
                 .world
                 .read(|world| match world.get::<Node>(&ObjectKey::new("", node)) {
-                    Some(present) => metadata_of(present).uid != uid,
+                    Some(present) => metadata_of(present).uid != uid || !belongs_to(present, installation),
                     None => world.is_node_missing(node) && !has_pods_to_end(world, node),
                 });
             if is_removed {
@@ -589,6 +604,8 @@ impl NodeAgentService {
             if is_news {
                 must_tell &= step.revision < wanted;
                 position = Some(step.position);
+                // The name can have passed to another installation.
+                self.is_registered(permit)?;
                 self.tell_step(&step, feed).await?;
                 continue;
             }
@@ -624,7 +641,7 @@ impl NodeAgentService {
         }
     }
 
-    /// Waits until the caller's node exists. Returns the highest revision that the agent asked about meanwhile, or `None` if it hung up.
+    /// Waits until the caller has registered its node. Returns the highest revision that the agent asked about meanwhile, or `None` if it hung up.
     async fn await_registration(
         &self,
         permit: &Permit,
@@ -636,8 +653,7 @@ impl NodeAgentService {
         loop {
             // Subscribe before reading the world, so that no change is missed.
             let changed = wakeup.notified();
-            if !self.world.read(|world| world.is_node_missing(node)) {
-                self.require_own_name(permit)?;
+            if self.is_registered(permit)? {
                 return Ok(Some(wanted));
             }
             tokio::select! {

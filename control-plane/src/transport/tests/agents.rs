@@ -12,8 +12,8 @@ use trireme_proto::{
         meta::v1::ObjectMeta,
     },
     v1::{
-        AssignmentsMessage, AssignmentsRequest, Hello, JoinRole, PodStatusReport, ReportStatusRequest,
-        RevokeTokenRequest, SessionRequest, SessionResponse, session_request,
+        AssignmentsMessage, AssignmentsRequest, CreatePodTokenRequest, Hello, JoinRole, PodStatusReport,
+        ReportStatusRequest, RevokeTokenRequest, SessionRequest, SessionResponse, session_request,
     },
 };
 
@@ -279,4 +279,66 @@ async fn the_pods_of_a_prepared_node_go_only_to_an_agent_that_has_registered() {
     let _session = agent.register().await.expect("registered");
     assert_eq!(pods_of(&next(&mut assignments).await.expect("the pod")).len(), 1);
     pods(&agent.client).get("web").await.expect("its own");
+}
+
+#[tokio::test]
+async fn an_agent_acts_for_its_node_only_after_it_has_registered() {
+    for is_prepared in [true, false] {
+        let server = TestServer::start().await;
+        let admin = server.admin();
+        let agent = Agent::join(&server, "n1", "first").await.expect("joined");
+        if is_prepared {
+            let mut node = Node::default();
+            node.metadata.get_or_insert_default().name = "n1".to_owned();
+            Api::<Node>::all(&admin).create(&node).await.expect("created");
+        }
+        let pods = |client| Api::<Pod>::namespaced(client, "default");
+        let pod = pods(&admin).create(&mk_bound_pod("web", "n1")).await.expect("created");
+        let token = CreatePodTokenRequest {
+            namespace: "default".to_owned(),
+            pod: "web".to_owned(),
+            pod_uid: pod.metadata.expect("present").uid,
+            ..CreatePodTokenRequest::default()
+        };
+        let mut mirror = mk_bound_pod("static", "n1");
+        let annotations = &mut mirror.metadata.get_or_insert_default().annotations;
+        annotations.insert("kubernetes.io/config.mirror".to_owned(), "1".to_owned());
+        let (mut stub, _) = agent.client.node_agent().await.expect("connected");
+        let refusals = [
+            stub.create_pod_token(token).await.expect_err("no token").to_string(),
+            stub.report_status(ReportStatusRequest::default())
+                .await
+                .expect_err("no status")
+                .to_string(),
+            pods(&agent.client)
+                .create(&mirror)
+                .await
+                .expect_err("no mirror pod")
+                .to_string(),
+        ];
+        for refusal in refusals {
+            assert!(refusal.contains("is not registered"), "{refusal}");
+        }
+        let _session = agent.register().await.expect("registered");
+        stub.report_status(ReportStatusRequest::default())
+            .await
+            .expect("stored");
+        pods(&agent.client).create(&mirror).await.expect("created");
+    }
+}
+
+#[tokio::test]
+async fn an_administrator_takes_the_name_from_a_stolen_node() {
+    let server = TestServer::start().await;
+    let thief = Agent::join(&server, "n1", "first").await.expect("joined");
+    let mut session = thief.register().await.expect("registered");
+    let nodes = Api::<Node>::all(&server.admin());
+    let mut node = nodes.get("n1").await.expect("registered");
+    let annotations = &mut node.metadata.get_or_insert_default().annotations;
+    annotations.insert("trireme.io/installation".to_owned(), "stolen".to_owned());
+    nodes.update(&node).await.expect("changed");
+    while next(&mut session.responses).await.is_some() {}
+    let refused = thief.register().await.err().expect("refused");
+    assert_eq!(refused.code(), Code::PermissionDenied);
+    thief.assignments().await.expect_err("refused");
 }
