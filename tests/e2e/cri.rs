@@ -62,7 +62,8 @@ async fn pods_have_addresses_of_their_own() -> Result<()> {
         containers_of_a_pod_share_its_network(&cluster).await?;
         crashes_are_backed_off(&cluster).await?;
         a_pod_ends_gracefully(&cluster).await?;
-        workloads_do_their_work(&cluster).await
+        workloads_do_their_work(&cluster).await?;
+        no_single_node_decides_about_a_base_image(&cluster).await
     };
     cluster.with_logs(result.await)?;
     everything_goes_with_the_cluster(cluster, &before).await
@@ -78,6 +79,31 @@ async fn containers_outlive_their_agent() -> Result<()> {
     cluster.with_logs(agents_adopt(&cluster).await)?;
     cluster.with_logs(a_client_outlives_key_and_leader(&cluster).await)?;
     everything_goes_with_the_cluster(cluster, &before).await
+}
+
+/// A build refuses a base image that differs between the nodes, unless the user names one of them.
+async fn no_single_node_decides_about_a_base_image(cluster: &Cluster) -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let folder = directory.path().display().to_string();
+    let describe = |text: &str| std::fs::write(directory.path().join("Containerfile"), text);
+    let (base, derived) = (
+        ["image", "build", &folder, "--tag", "trireme.local/base:1"],
+        ["image", "build", &folder, "--tag", "trireme.local/derived:1"],
+    );
+    describe("FROM scratch\nCOPY Containerfile /honest\n")?;
+    cluster.ok(&base).await?;
+    describe("FROM trireme.local/base:1\n")?;
+    cluster.ok(&derived).await?;
+    describe("FROM scratch\nCOPY Containerfile /forged\n")?;
+    cluster.ok(&[&base[..], &["--node", "node-1"]].concat()).await?;
+    describe("FROM trireme.local/base:1\n")?;
+    let refusal = format!(
+        "{:#}",
+        cluster.ok(&derived).await.err().context("a forged base was used")?
+    );
+    ensure!(refusal.contains("have different content"), "{refusal}");
+    cluster.ok(&[&derived[..], &["--base-node", "node-2"]].concat()).await?;
+    Ok(())
 }
 
 /// Every pod has an address in its node's range and responds there.

@@ -34,6 +34,8 @@ pub struct ArchiveImage {
     pub names: Vec<String>,
     /// Id: the hexadecimal SHA-256 of the configuration.
     pub id: String,
+    /// Digest of its manifest or index, with `sha256:`. It covers all content. Archives of `docker save` can lack it.
+    pub digest: Option<String>,
     /// Processor that it is for, such as `amd64`; empty if the image does not say.
     pub architecture: String,
     /// Settings for its containers.
@@ -205,6 +207,7 @@ impl Archive {
                 .map(|name| super::normalise(&name))
                 .collect::<Result<_, _>>()?,
             id: hex_of(&manifest.config.digest)?.to_owned(),
+            digest: Some(descriptor.digest.clone()),
             architecture: config.architecture,
             settings: config.config.unwrap_or_default(),
             configuration,
@@ -248,6 +251,7 @@ impl Archive {
         Ok(ArchiveImage {
             names: names.map(|name| super::normalise(name)).collect::<Result<_, _>>()?,
             id: hex::encode(Sha256::digest(&configuration)),
+            digest: None,
             architecture: config.architecture,
             settings: config.config.unwrap_or_default(),
             configuration,

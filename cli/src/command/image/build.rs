@@ -1,7 +1,7 @@
 //! `image build` command: makes an image of a folder, and brings it to the nodes.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
@@ -9,8 +9,9 @@ use tempfile::TempDir;
 use trireme_node_agent::image::build::{Build, BuildError, BuildRequest, BuiltImage};
 use trireme_node_agent::image::{is_latest, short_name};
 
+use super::base;
 use super::import::{Content, send_to_nodes};
-use super::transfer::{self, ready_nodes};
+use super::transfer::ready_nodes;
 use crate::exit::{Exit, Failure};
 use crate::output::{say, size, warn};
 use crate::session::{ConnectArgs, Session};
@@ -22,12 +23,15 @@ use crate::session::{ConnectArgs, Session};
 with the shared libraries that it needs.
 
 A Containerfile (or Dockerfile) can use FROM, COPY, RUN, ENV, ARG, LABEL, ENTRYPOINT, CMD, WORKDIR, USER, EXPOSE, VOLUME
-and STOPSIGNAL. RUN needs root. FROM takes an image, an archive (*.tar) in the folder, `scratch`, or packages of this
+and STOPSIGNAL. RUN needs root and runc. FROM takes an image, an archive (*.tar) in the folder, `scratch`, or packages of this
 machine's Debian or Ubuntu sources:
 
   FROM debian-packages redis-server
   USER redis
   CMD [\"redis-server\"]
+
+Nodes provide the other images. A name with @sha256: is verified. Otherwise all nodes must have the same content, unless
+--base-node names one that you trust.
 
 The command prints the image's name. Without --output, the image is then on all nodes.
 
@@ -59,6 +63,9 @@ pub(crate) struct BuildArgs {
     /// Bring the image only to this node; repeatable
     #[arg(long = "node", value_name = "NAME")]
     nodes: Vec<String>,
+    /// Take the images of FROM and COPY --from from this node, and ask no other
+    #[arg(long, value_name = "NAME")]
+    base_node: Option<String>,
     /// Print only errors and the image's name
     #[arg(short = 'q', long)]
     quiet: bool,
@@ -80,9 +87,14 @@ pub(super) async fn run(args: BuildArgs, connect: &ConnectArgs) -> Result<()> {
     let scratch = tempfile::Builder::new().prefix("trireme-image.").tempdir()?;
     let mut archives = BTreeMap::new();
     if let Some(session) = &session {
+        let sources = match &args.base_node {
+            Some(node) => ready_nodes(session, std::slice::from_ref(node)).await?,
+            None => nodes.clone(),
+        };
         for name in bases {
             let archive = scratch.path().join(format!("base-{}.tar", archives.len()));
-            fetch(session, &nodes, &name, &archive).await?;
+            let fetched = base::fetch(session, &sources, &name, &archive).await;
+            fetched.with_context(|| format!("image {name}"))?;
             archives.insert(name, archive);
         }
     }
@@ -144,18 +156,6 @@ async fn build_image(
         })
     });
     Ok((built.await?.map_err(failure)?, output))
-}
-
-/// Gets an image that the build starts with from the first node that has or can pull it.
-async fn fetch(session: &Session, nodes: &[String], name: &str, archive: &Path) -> Result<()> {
-    let mut outcome = Ok(());
-    for node in nodes {
-        outcome = transfer::export(session, node, name, archive).await;
-        if outcome.is_ok() {
-            break;
-        }
-    }
-    outcome.with_context(|| format!("image {name}"))
 }
 
 fn failure(error: BuildError) -> anyhow::Error {

@@ -1,5 +1,6 @@
 //! `image` command: builds images without a container tool, and manages the images of the nodes.
 
+mod base;
 mod build;
 mod import;
 mod nodes;

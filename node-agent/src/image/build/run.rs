@@ -1,6 +1,7 @@
 //! Runs commands in the files of an image, and packs what they changed.
 //!
-//! A command has process ids, mounts and devices of its own, and uses the machine's network. This needs root.
+//! The programs of a base image are not trusted, so runc runs each command in a container. It uses the machine's network. This needs
+//! root.
 
 use super::accounts::Owner;
 use super::problem::{Problem, problem};
@@ -10,39 +11,43 @@ use crate::image::layer::FileAttributes;
 use crate::image::unpack_layer;
 use crate::image::{Attributes, ImageError};
 use crate::limits;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 /// Directories that are mounted while a command runs.
 const MOUNTED: [&str; 2] = ["dev", "proc"];
 const RESOLVER: &str = "etc/resolv.conf";
 
-/// Prepares the file system and starts the command. Arguments: the image's root, the working directory, user and group, the
-/// command's `PATH`, and the command.
-const SETUP: &str = r#"
-root=$1 directory=$2 user=$3 group=$4 path=$5
-shift 5
-PATH=/usr/sbin:/usr/bin:/sbin:/bin
-mount -t proc proc "$root/proc"
-mount -t tmpfs -o mode=755 tmpfs "$root/dev"
-for device in full null random tty urandom zero; do
-    : > "$root/dev/$device"
-    mount --bind "/dev/$device" "$root/dev/$device"
-done
-mkdir -m 1777 "$root/dev/shm"
-ln -s /proc/self/fd "$root/dev/fd"
-ln -s fd/0 "$root/dev/stdin"
-ln -s fd/1 "$root/dev/stdout"
-ln -s fd/2 "$root/dev/stderr"
-if [ -e /etc/resolv.conf ] && [ ! -L "$root/etc/resolv.conf" ]; then
-    mount --bind /etc/resolv.conf "$root/etc/resolv.conf"
-fi
-PATH=$path
-exec /usr/bin/unshare --root="$root" --wd="$directory" --setgid="$group" --setuid="$user" -- "$@"
-"#;
+/// Capabilities of a command: Docker's, without raw sockets and devices.
+const CAPABILITIES: [&str; 12] = [
+    "CAP_AUDIT_WRITE",
+    "CAP_CHOWN",
+    "CAP_DAC_OVERRIDE",
+    "CAP_FOWNER",
+    "CAP_FSETID",
+    "CAP_KILL",
+    "CAP_NET_BIND_SERVICE",
+    "CAP_SETFCAP",
+    "CAP_SETGID",
+    "CAP_SETPCAP",
+    "CAP_SETUID",
+    "CAP_SYS_CHROOT",
+];
+/// Parts of `/proc` that a command cannot read, and those that it cannot write.
+const MASKED_PATHS: [&str; 5] = [
+    "/proc/acpi",
+    "/proc/kcore",
+    "/proc/keys",
+    "/proc/scsi",
+    "/proc/timer_list",
+];
+const READ_ONLY_PATHS: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+/// Directories in which runc is looked for.
+const TOOLS_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The unpacked files of a stage.
 #[derive(Debug)]
@@ -128,8 +133,10 @@ impl Root {
         let mount_points = self.make_mount_points()?;
         let before = self.stamps()?;
         self.wait_for_the_clock(scratch)?;
-        let ended = self.execute(stage, command);
-        for path in mount_points.iter().rev() {
+        let ended = self.execute(stage, scratch, command);
+        // The command can have replaced a directory with a link to one of this machine.
+        let is_in_image = |path: &&PathBuf| !path.parent().is_some_and(Path::is_symlink);
+        for path in mount_points.iter().rev().filter(is_in_image) {
             // The command may have put files there; these stay.
             let _ = if path.is_dir() {
                 std::fs::remove_dir(path)
@@ -149,6 +156,10 @@ impl Root {
         let mut made = Vec::new();
         for name in MOUNTED.into_iter().chain(["etc"]) {
             let path = self.path.join(name);
+            // A link would be followed on this machine.
+            if path.is_symlink() {
+                return Err(problem(format!("RUN needs /{name} to be a directory, not a link")));
+            }
             if !path.exists() {
                 std::fs::create_dir(&path)?;
                 made.push(path);
@@ -165,6 +176,7 @@ impl Root {
     fn execute(
         &self,
         stage: &Stage,
+        scratch: &Path,
         (command, variables): (&[String], &BTreeMap<String, String>),
     ) -> Result<(), Problem> {
         let owner = match stage.settings.user.as_deref() {
@@ -176,49 +188,64 @@ impl Root {
                 ))
             })?,
         };
-        let env: BTreeMap<&str, &str> = variables
-            .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str()))
+        let home = if owner.user == 0 { "/root" } else { "/" };
+        let variables = variables.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let env: BTreeMap<&str, &str> = [("HOME", home)]
+            .into_iter()
+            .chain(variables)
             .chain(stage.env())
             .collect();
-        let status = Command::new("/usr/bin/unshare")
-            .args([
-                "--mount",
-                "--pid",
-                "--ipc",
-                "--uts",
-                "--fork",
-                "--kill-child",
-                "--",
-                "/bin/sh",
-                "-euc",
-                SETUP,
-                "sh",
-            ])
-            .arg(&self.path)
-            .arg(stage.absolute(""))
-            .args([owner.user.to_string(), owner.group.to_string()])
-            .arg(env.get("PATH").copied().unwrap_or_default())
-            .args(command)
-            .env_clear()
-            .env("HOME", if owner.user == 0 { "/root" } else { "/" })
-            .envs(&env)
-            .stdin(Stdio::null())
-            .stdout(std::io::stderr())
-            .status()
-            .map_err(|error| {
-                problem(format!(
-                    "/usr/bin/unshare, of the package util-linux, does not run: {error}"
-                ))
-            })?;
+        let bundle = tempfile::Builder::new().prefix("trireme-run.").tempdir_in(scratch)?;
+        let specification = self.specification(&stage.absolute(""), owner, command, &env);
+        std::fs::write(bundle.path().join("config.json"), serde_json::to_vec(&specification)?)?;
+        let status = run_bundle(bundle.path())
+            .map_err(|error| problem(format!("RUN needs runc and the program unshare of util-linux: {error}")))?;
         if status.success() {
             return Ok(());
         }
         Err(problem(match status.code() {
-            Some(127) => "the command ended with exit code 127: a program was not found".to_owned(),
+            Some(127) => {
+                "the command ended with exit code 127: a program, or runc on this machine, was not found".to_owned()
+            }
             Some(code) => format!("the command ended with exit code {code}"),
             None => format!("the command was ended: {status}"),
         }))
+    }
+
+    /// Describes the container of a command, as the OCI runtime specification has it.
+    fn specification(&self, directory: &Path, owner: Owner, command: &[String], env: &BTreeMap<&str, &str>) -> Value {
+        let mut mounts = vec![
+            json!({"destination": "/proc", "type": "proc", "source": "proc", "options": ["nosuid", "noexec", "nodev"]}),
+            json!({"destination": "/dev", "type": "tmpfs", "source": "tmpfs", "options": ["nosuid", "mode=755"]}),
+            json!({"destination": "/dev/pts", "type": "devpts", "source": "devpts", "options": ["newinstance", "ptmxmode=0666"]}),
+            json!({"destination": "/dev/shm", "type": "tmpfs", "source": "shm", "options": ["nosuid", "nodev", "mode=1777"]}),
+        ];
+        let resolver = Path::new("/").join(RESOLVER);
+        if resolver.exists() && !self.path.join(RESOLVER).is_symlink() {
+            mounts
+                .push(json!({"destination": resolver, "type": "bind", "source": resolver, "options": ["bind", "ro"]}));
+        }
+        let env: Vec<String> = env.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let namespaces = ["ipc", "mount", "pid", "uts"].map(|kind| json!({"type": kind}));
+        json!({
+            "ociVersion": "1.0.2",
+            "root": {"path": self.path},
+            "mounts": mounts,
+            "process": {
+                "args": command,
+                "env": env,
+                "cwd": directory,
+                "user": {"uid": owner.user, "gid": owner.group},
+                "capabilities": {"bounding": CAPABILITIES, "effective": CAPABILITIES, "permitted": CAPABILITIES},
+            },
+            "linux": {
+                "namespaces": namespaces,
+                "maskedPaths": MASKED_PATHS,
+                "readonlyPaths": READ_ONLY_PATHS,
+                // runc adds the harmless devices.
+                "resources": {"devices": [{"allow": false, "access": "rwm"}]},
+            },
+        })
     }
 
     /// Waits until a new file gets a later time than all files so far. The kernel's clock for files moves in steps.
@@ -292,4 +319,35 @@ impl Root {
         }
         Ok(())
     }
+}
+
+/// Runs a container to its end, and copies its output to standard error.
+fn run_bundle(bundle: &Path) -> std::io::Result<ExitStatus> {
+    // runc would give this program's terminal to the container's user.
+    let (mut output, writer) = std::io::pipe()?;
+    // The container ends with these process ids, also if this program is interrupted.
+    let mut child = Command::new("unshare")
+        .args([
+            "--pid",
+            "--fork",
+            "--kill-child",
+            "--mount-proc",
+            "--",
+            "runc",
+            "--root",
+        ])
+        .arg(bundle.join("state"))
+        .args(["run", "--bundle"])
+        .arg(bundle)
+        .args(bundle.file_name())
+        .env_clear()
+        .env("PATH", TOOLS_PATH)
+        .stdin(Stdio::null())
+        .stdout(writer.try_clone()?)
+        .stderr(writer)
+        .spawn()?;
+    // Without a reader, the command's next write fails.
+    let _ = std::io::copy(&mut output, &mut std::io::stderr());
+    drop(output);
+    child.wait()
 }

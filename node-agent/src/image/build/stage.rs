@@ -52,6 +52,13 @@ struct BaseConfiguration {
     config: Option<Settings>,
     #[serde(default)]
     history: Option<Vec<Value>>,
+    rootfs: RootFileSystem,
+}
+
+#[derive(Deserialize)]
+struct RootFileSystem {
+    /// Digests of the uncompressed layers.
+    diff_ids: Option<Vec<String>>,
 }
 
 /// Image under construction.
@@ -105,6 +112,18 @@ impl Stage {
         for layer in archive.layers(image)? {
             stage.tree.apply(layer.open()?)?;
             stage.layers.push(layer);
+        }
+        // Only this makes the image's id cover its files.
+        if !stage
+            .layers
+            .iter()
+            .map(|layer| &layer.diff_id)
+            .eq(base.rootfs.diff_ids.iter().flatten())
+        {
+            return Err(problem(format!(
+                "the layers of {} are not those of its configuration",
+                path.display()
+            )));
         }
         Ok(stage)
     }

@@ -272,6 +272,30 @@ fn a_command_changes_files() {
         root.join("kept").metadata().unwrap().permissions().mode() & 0o777,
         0o700
     );
+
+    // The command has no CAP_SYS_ADMIN (bit 21), and cannot write the kernel's settings.
+    let text = r"FROM busy.tar
+        RUN while read name value; do [ $name != CapEff: ] || [ $((0x$value >> 21 & 1)) = 0 ] || exit 4; done < /proc/self/status
+        RUN [ -e /proc/sys/kernel/core_pattern ] && [ ! -w /proc/sys/kernel/core_pattern ]
+        ";
+    std::fs::write(bench.folder().join("Containerfile"), text).unwrap();
+    bench.build().unwrap();
+}
+
+#[test]
+fn a_base_image_cannot_have_other_layers_than_its_id_covers() {
+    let [honest, forged] = ["honest", "forged"].map(|content| {
+        let bench = Bench::new(&[("Containerfile", "FROM scratch\nCOPY a /a\n"), ("a", content)]);
+        bench.build().unwrap();
+        let archive = Archive::open(&bench.output()).unwrap();
+        let image = archive.images().unwrap().remove(0);
+        (archive.layers(&image).unwrap(), image.configuration, bench)
+    });
+    let bench = Bench::new(&[("Containerfile", "FROM base.tar\n")]);
+    let configuration = serde_json::from_slice(&honest.1).unwrap();
+    write_image(&bench.folder().join("base.tar"), "base:1", &configuration, &forged.0).unwrap();
+    let failed = bench.build().unwrap_err();
+    assert!(failed.contains("are not those of its configuration"), "{failed}");
 }
 
 #[test]
