@@ -84,13 +84,12 @@ impl Busy {
 }
 
 impl PodState {
-    /// Returns true if the cluster's readiness of the pod differs from the last report. The cluster marks pods of a
-    /// silent node as not ready, and only the node can correct this.
-    pub(in crate::agent) fn is_contradicted_by(&self, pod: &Pod) -> bool {
-        let stored = pod.status.as_ref().and_then(readiness);
-        self.reported
-            .as_ref()
-            .is_some_and(|(reported, _)| readiness(reported) != stored)
+    /// Has the status reported again if the cluster's differs from the last report. The cluster marks pods of a silent node as not
+    /// ready, and a restore brings back old addresses. Only the node can correct this.
+    pub(in crate::agent) fn compare_report(&mut self, stored: &Pod) {
+        let stored = stored.status.as_ref().map(status_facts);
+        let differs = |(reported, _): &mut (PodStatus, bool)| Some(status_facts(reported)) != stored;
+        self.is_dirty |= self.reported.take_if(differs).is_some();
     }
 
     pub(in crate::agent) fn new(identity: PodIdentity) -> Self {
@@ -530,6 +529,26 @@ pub(in crate::agent) fn readiness(status: &PodStatus) -> Option<&str> {
     Some(&ready.status)
 }
 
+/// Parts of a status that only the node knows, and that servers store as they are reported.
+#[derive(PartialEq)]
+struct StatusFacts<'a> {
+    phase: &'a str,
+    readiness: Option<&'a str>,
+    addresses: [&'a str; 2],
+    /// Id, number of restarts and readiness of each container.
+    containers: Vec<(&'a str, i32, bool)>,
+}
+
+fn status_facts(status: &PodStatus) -> StatusFacts<'_> {
+    let containers = statuses(status).map(|one| (one.container_id.as_str(), one.restart_count, one.ready));
+    StatusFacts {
+        phase: &status.phase,
+        readiness: readiness(status),
+        addresses: [&status.pod_ip, &status.host_ip],
+        containers: containers.collect(),
+    }
+}
+
 /// Returns a pod's labels and annotations, which files in its volumes can show.
 fn shown_fields(pod: &Pod) -> Option<[&BTreeMap<String, String>; 2]> {
     pod.metadata.as_ref().map(|meta| [&meta.labels, &meta.annotations])
@@ -853,5 +872,30 @@ mod tests {
         };
         state.failed(Some(&run), failure, Tick::default());
         assert!(state.observed.images.is_empty());
+    }
+
+    #[test]
+    fn a_status_from_a_backup_is_corrected() {
+        type Change = fn(&mut PodStatus);
+        let reported = PodStatus {
+            pod_ip: "10.128.1.5".to_owned(),
+            container_statuses: vec![ContainerStatus::default()],
+            ..PodStatus::default()
+        };
+        let changes: [(Change, bool); 3] = [
+            (|status| status.nominated_node_name = "n2".to_owned(), false),
+            (|status| status.pod_ip = "10.128.1.10".to_owned(), true),
+            (|status| status.container_statuses[0].restart_count = 1, true),
+        ];
+        for (change, is_corrected) in changes {
+            let mut state = PodState {
+                reported: Some((reported.clone(), false)),
+                ..PodState::default()
+            };
+            let mut stored = Pod::default();
+            change(stored.status.insert(reported.clone()));
+            state.compare_report(&stored);
+            assert_eq!((state.reported.is_none(), state.is_dirty), (is_corrected, is_corrected));
+        }
     }
 }

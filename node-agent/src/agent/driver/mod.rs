@@ -452,9 +452,7 @@ impl Driver {
             state.observed.last_status = pod.status.clone();
         }
         state.identity = identity;
-        if state.is_contradicted_by(pod) {
-            state.reported = None;
-        }
+        state.compare_report(pod);
         state.take_object(of_cluster(pod));
         state.is_assigned = true;
         state.is_dirty = true;

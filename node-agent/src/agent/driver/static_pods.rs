@@ -110,6 +110,9 @@ impl Driver {
                 state.reported = None;
                 state.is_dirty = true;
             }
+            if let Some(stored) = mirror.and_then(|uid| self.world.pods.get(uid)) {
+                state.compare_report(stored);
+            }
         }
         for change in changes {
             let name = change.name();
