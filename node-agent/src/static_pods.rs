@@ -13,7 +13,7 @@ use std::time::SystemTime;
 use trireme_proto::api::core::v1::{Pod, Toleration};
 
 /// Annotation of a mirror pod with the hash of its static pod.
-const MIRROR: &str = "kubernetes.io/config.mirror";
+pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
 const HASH: &str = "kubernetes.io/config.hash";
 const SEEN: &str = "kubernetes.io/config.seen";
 const SOURCE: &str = "kubernetes.io/config.source";

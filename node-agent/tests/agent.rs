@@ -382,6 +382,23 @@ async fn a_status_that_is_refused_does_not_keep_the_others() {
     teardown(&config).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pod_that_would_fill_the_agents_memory_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = TestCluster::new().await;
+    let mut large = pod("large", "Always", &[]);
+    large.spec.as_mut().unwrap().volumes = vec![Volume::default(); (50 << 20) / size_of::<Volume>()];
+    cluster.put_pod(&large);
+    cluster.put_pod(&pod("small", "Always", &[]));
+    let _server = cluster.serve().await;
+    let config = config(directory.path(), &cluster, RuntimeChoice::Process);
+    let agent = Agent::start(&config);
+    reported(&cluster, "uid-large", |status| status.reason == "PodsTooLarge").await;
+    reported(&cluster, "uid-small", is_ready).await;
+    agent.stop().await;
+    teardown(&config).await.unwrap();
+}
+
 /// A directory of the agent that is bound to the claim `data`.
 pub(crate) fn local_volume(config: &AgentConfig) -> PersistentVolume {
     let annotation = ("trireme.io/local-volume-node".to_owned(), config.node_name.clone());

@@ -1,6 +1,7 @@
 //! Receives the assignment stream: first the complete set, then differences.
 
 use super::connection::{CallError, Cluster};
+use super::pod_budget::{Fit, PodBudget};
 use super::reconnect::Attempts;
 use super::{AssignmentChange, Removal, SessionEvent};
 use prost::Message as _;
@@ -60,6 +61,7 @@ struct Sequence<'a> {
     had_complete: bool,
     /// Objects of an incomplete change.
     begun: AssignmentChange,
+    budget: PodBudget,
 }
 
 impl<'a> Sequence<'a> {
@@ -68,6 +70,7 @@ impl<'a> Sequence<'a> {
             seen_revision,
             had_complete: false,
             begun: AssignmentChange::default(),
+            budget: PodBudget::default(),
         }
     }
 
@@ -84,8 +87,9 @@ impl<'a> Sequence<'a> {
                 "received a difference before the complete set".to_owned(),
             ));
         }
-        let mut change = decode(message)?;
+        let mut change = decode(message, &mut self.budget)?;
         self.begun.pods.append(&mut change.pods);
+        self.begun.refused_pods.append(&mut change.refused_pods);
         self.begun.config_maps.append(&mut change.config_maps);
         self.begun.secrets.append(&mut change.secrets);
         self.begun.volumes.append(&mut change.volumes);
@@ -109,16 +113,27 @@ impl<'a> Sequence<'a> {
     }
 }
 
-fn decode(message: &v1::AssignmentsMessage) -> Result<AssignmentChange, CallError> {
+fn decode(message: &v1::AssignmentsMessage, budget: &mut PodBudget) -> Result<AssignmentChange, CallError> {
     let malformed = |error: prost::DecodeError| CallError::Malformed(error.to_string());
     let mut change = AssignmentChange {
         complete: message.complete,
         ..AssignmentChange::default()
     };
+    for removed in &message.removals {
+        budget.release(&removed.uid);
+    }
     for object in &message.upserts {
         let bytes = object.object.clone();
         match AssignedKind::try_from(object.kind) {
-            Ok(AssignedKind::Pod) => change.pods.push(Pod::decode(bytes).map_err(malformed)?),
+            Ok(AssignedKind::Pod) => {
+                let mut pod = Pod::decode(bytes).map_err(malformed)?;
+                if budget.charge(&mut pod, &object.object) == Fit::Refused {
+                    change
+                        .refused_pods
+                        .extend(pod.metadata.iter().map(|meta| meta.uid.clone()));
+                }
+                change.pods.push(pod);
+            }
             Ok(AssignedKind::ConfigMap) => change.config_maps.push(ConfigMap::decode(bytes).map_err(malformed)?),
             Ok(AssignedKind::Secret) => change.secrets.push(Secret::decode(bytes).map_err(malformed)?),
             Ok(AssignedKind::PersistentVolume) => {
@@ -238,6 +253,9 @@ mod tests {
             upserts: vec![object],
             ..Default::default()
         };
-        assert!(matches!(decode(&bad), Err(CallError::Malformed(_))));
+        assert!(matches!(
+            decode(&bad, &mut PodBudget::default()),
+            Err(CallError::Malformed(_))
+        ));
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod identity;
 mod image_stream;
 mod log_stream;
 mod network;
+mod pod_budget;
 mod pod_stream;
 mod program;
 mod reconnect;
@@ -65,6 +66,8 @@ pub(crate) struct AssignmentChange {
     /// This is the complete set, not a difference.
     pub(crate) complete: bool,
     pub(crate) pods: Vec<Pod>,
+    /// Uids of those `pods` that are only excerpts, because their namespace has no room for them.
+    pub(crate) refused_pods: Vec<String>,
     pub(crate) config_maps: Vec<ConfigMap>,
     pub(crate) secrets: Vec<Secret>,
     pub(crate) volumes: Vec<PersistentVolume>,

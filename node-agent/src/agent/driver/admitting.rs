@@ -5,6 +5,7 @@ use crate::admission::{self, Refusal};
 use crate::agent::pods::PodState;
 use crate::events::PodEvent;
 use crate::journal::EndedByNode;
+use crate::limits;
 use crate::pod::user_namespace;
 use trireme_proto::api::core::v1::Pod;
 
@@ -33,6 +34,28 @@ impl Driver {
         if let Some(Refusal { reason, message }) = refusal {
             self.end_by_node(uid, EndedByNode::refused(&reason, message));
         }
+    }
+
+    /// Ends a pod of which the agent has only an excerpt.
+    pub(super) fn end_for_size(&mut self, uid: &str) {
+        let Some(state) = self
+            .pods
+            .get(uid)
+            .filter(|state| state.observed.ended_by_node.is_none())
+        else {
+            return;
+        };
+        let message = format!(
+            "The specifications of the namespace's pods on this node take more than {} MiB of memory. Move large values into \
+             ConfigMaps.",
+            limits::ASSIGNED_PODS_PER_NAMESPACE_MAX_BYTES >> 20
+        );
+        let ended = if state.awaits_admission() {
+            EndedByNode::refused("PodsTooLarge", message)
+        } else {
+            EndedByNode::over_limit(message, limits::EVICTION_GRACE_SECONDS)
+        };
+        self.end_by_node(uid, ended);
     }
 
     /// Gives a pod with users of its own a range of host ids, which it keeps until it is forgotten.

@@ -399,13 +399,17 @@ impl Driver {
 
     fn on_session_event(&mut self, event: SessionEvent) {
         match event {
-            SessionEvent::Assignments(change) => {
+            SessionEvent::Assignments(mut change) => {
                 self.are_local_pods_stale = true;
                 self.is_node_stale = true;
                 self.static_pods.is_stale = true;
+                let refused = std::mem::take(&mut change.refused_pods);
                 let touched = self.world.apply(change);
                 for uid in &touched.pods {
                     self.take_object(uid);
+                }
+                for uid in &refused {
+                    self.end_for_size(uid);
                 }
                 for state in self.pods.values_mut() {
                     if touched.namespaces.contains(&state.identity.namespace) {
