@@ -1,9 +1,11 @@
 //! Latest run of a container, from the runtime's list and the journal.
 
 use crate::journal::{ContainerEnd, ContainerJournal, PodJournal, RunStart};
+use crate::limits;
 use crate::pod::restart;
 use crate::runtime::{ContainerInfo, ContainerState};
-use crate::time::Now;
+use crate::time::{Now, Tick};
+use trireme_proto::api::core::v1::Container;
 
 /// Exit code of a process that was killed, and of a run that disappeared from the runtime.
 const KILLED_EXIT_CODE: i32 = 137;
@@ -29,6 +31,14 @@ pub(crate) fn may_run(container: &ContainerInfo) -> bool {
         ContainerState::Running | ContainerState::Unknown | ContainerState::Lost => true,
         ContainerState::Created | ContainerState::Exited => false,
     }
+}
+
+/// Returns the time until which a running container is reported as waiting, if that has not come yet. `kubectl run -i` attaches to a
+/// running container and misses its earlier output, but prints the log of one that has ended.
+pub(crate) fn hidden_until(container: &Container, info: &ContainerInfo, now: Now) -> Option<Tick> {
+    let is_attached = container.stdin_once && info.attempt == 0 && info.started_at <= now.wall;
+    let until = is_attached.then(|| now.tick_of(info.started_at).plus(limits::ATTACHED_START_DELAY))?;
+    (now.tick < until).then_some(until)
 }
 
 /// Records new runs and new ends from the runtime's list in the journal.

@@ -21,7 +21,10 @@ mod tests;
 pub(crate) mod user_namespace;
 
 use crate::journal::{EndedByNode, PodJournal};
-use crate::runtime::{ContainerConfig, ContainerInfo, PodIdentity, RuntimeFeatures, SandboxConfig, SandboxInfo};
+use crate::runtime::{
+    ContainerConfig, ContainerInfo, ContainerState, PodIdentity, RuntimeFeatures, SandboxConfig, SandboxInfo,
+    SandboxState,
+};
 use crate::time::{Now, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -197,6 +200,26 @@ pub(crate) struct Observed {
     pub(crate) busy: BTreeSet<Scope>,
     /// Previous status, for the times of its conditions.
     pub(crate) last_status: Option<PodStatus>,
+}
+
+impl Observed {
+    /// Returns true while an operation may be starting a container that the runtime's list does not show as running yet.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.busy.iter().any(|scope| matches!(scope, Scope::Container(_)))
+    }
+
+    /// Returns true if a container runs, or can still begin to run. The runtime may finish a start that was aborted, until the
+    /// sandbox is stopped.
+    pub(crate) fn could_run(&self) -> bool {
+        let is_ready = |id: &str| {
+            let mut sandboxes = self.sandboxes.iter();
+            sandboxes.any(|sandbox| sandbox.id == id && sandbox.state == SandboxState::Ready)
+        };
+        let could_run = |info: &ContainerInfo| {
+            containers::may_run(info) || (info.state == ContainerState::Created && is_ready(&info.sandbox_id))
+        };
+        self.is_starting() || self.containers.iter().any(could_run)
+    }
 }
 
 /// Input of the pod machine.

@@ -2,7 +2,7 @@
 //!
 //! The phase only moves forward (I4): Pending, Running, then Succeeded or Failed.
 
-use super::containers::{Run, exit_code_of_init, may_run, newest_run};
+use super::containers::{Run, exit_code_of_init, hidden_until, may_run, newest_run};
 use super::machine::is_sidecar;
 use super::resources::QosClass;
 use super::restart::can_restart_all;
@@ -89,8 +89,10 @@ pub(crate) fn build(
             ip: address.to_string(),
         })
         .collect();
-    // A finished pod keeps its last address.
-    if !addresses.is_empty() {
+    // A finished pod keeps its last address. Another one must give it up: services and policies would follow it to the next pod.
+    let is_finished = matches!(status.phase.as_str(), "Succeeded" | "Failed");
+    let has_lost_address = !is_finished && !spec.host_network && sandbox.is_none() && !input.observed.could_run();
+    if !addresses.is_empty() || has_lost_address {
         status.pod_ip = addresses.first().map(ToString::to_string).unwrap_or_default();
         status.pod_ips = addresses
             .iter()
@@ -149,8 +151,7 @@ impl Builder<'_> {
     /// ended.
     fn end(&self) -> Option<&Finish> {
         let finish = self.journal.finished.as_ref()?;
-        let is_over = !self.input.observed.containers.iter().any(may_run);
-        is_over.then_some(finish)
+        (!self.input.observed.could_run()).then_some(finish)
     }
 
     fn phase(&self, containers: &[ContainerStatus], before: &str) -> &'static str {
@@ -195,6 +196,9 @@ impl Builder<'_> {
             Run::Created(_) => {
                 status.state = Some(self.waiting_state(container));
                 status.last_state = last.map(|end| self.terminated_state(end));
+            }
+            Run::Running(info) if hidden_until(container, info, self.input.now).is_some() => {
+                status.state = Some(self.waiting_state(container));
             }
             Run::Running(info) => {
                 let verdict = self.input.observed.probes.get(&info.id);

@@ -1973,3 +1973,59 @@ fn a_pod_waits_for_a_taken_claim() {
     world.observed.taken_claim = None;
     assert_eq!(world.step(), "volumes");
 }
+
+#[test]
+fn no_pod_counts_as_ended_while_a_container_starts() {
+    let causes: [fn(&mut World); 2] = [
+        |world| world.goal = Goal::End { grace_seconds: 30 },
+        |world| world.observed.ended_by_node = Some(EndedByNode::evicted(String::new(), 1)),
+    ];
+    for cause in causes {
+        let mut world = World::new(mk_pod("Always", vec![mk_container("a")]));
+        world.settle();
+        let started = world.observed.containers.remove(0);
+        world.observed.busy = [Scope::Container("a".to_owned())].into();
+        cause(&mut world);
+        assert_eq!(world.plan().status.unwrap().phase, "Running");
+        // The start was aborted, but the runtime may finish it.
+        world.observed.busy.clear();
+        world.observed.containers.push(ContainerInfo {
+            state: ContainerState::Created,
+            ..started
+        });
+        assert_eq!(world.plan().status.unwrap().phase, "Running");
+        world.settle();
+        assert_eq!(world.status().phase, "Failed");
+    }
+}
+
+#[test]
+fn a_pod_gives_up_the_address_of_a_lost_sandbox() {
+    let mut world = World::new(mk_pod("Always", vec![mk_container("a")]));
+    world.settle();
+    world.pod.as_mut().unwrap().status = Some(world.status());
+    // The machine has restarted.
+    world.exit("a", 255);
+    world.observed.sandboxes[0].state = SandboxState::NotReady;
+    let status = world.status();
+    assert_eq!((status.phase.as_str(), status.pod_ip.as_str()), ("Running", ""));
+    assert_eq!(status.pod_ips, []);
+    world.pod.as_mut().unwrap().spec.as_mut().unwrap().restart_policy = "Never".to_owned();
+    let status = world.status();
+    assert_eq!((status.phase.as_str(), status.pod_ip.as_str()), ("Failed", "10.0.0.7"));
+}
+
+#[test]
+fn a_short_command_of_kubectl_run_is_never_shown_as_running() {
+    let container = Container {
+        stdin_once: true,
+        ..mk_container("a")
+    };
+    let mut world = World::new(mk_pod("Never", vec![container]));
+    world.settle();
+    assert_eq!(world.status().phase, "Pending");
+    let shown_at = world.now.tick.plus(crate::limits::ATTACHED_START_DELAY);
+    assert_eq!(world.plan().wake_at, Some(shown_at));
+    world.pass(1);
+    assert_eq!(world.status().phase, "Running");
+}

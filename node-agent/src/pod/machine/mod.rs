@@ -130,7 +130,9 @@ impl<'a> Machine<'a> {
         if let Some(stop) = self.terminate(grace_seconds) {
             return Some(stop);
         }
-        self.finish_ended();
+        if !self.input.observed.is_starting() {
+            self.finish_ended();
+        }
         self.dismantle()
     }
 

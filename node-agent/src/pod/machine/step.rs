@@ -2,7 +2,7 @@
 
 use super::{Machine, grace_seconds, is_sidecar};
 use crate::limits::TERMINATION_GRACE_MAX_SECONDS;
-use crate::pod::containers::{Run, exit_code_of_init, newest_run, next_attempt};
+use crate::pod::containers::{Run, exit_code_of_init, hidden_until, newest_run, next_attempt};
 use crate::pod::restart::{AfterEnd, RestartPolicy, next_start, restart_delay};
 use crate::pod::spec::{container_config, image_volumes, pull_policy, sandbox_config, spec_of};
 use crate::pod::status::Waiting;
@@ -116,6 +116,9 @@ impl Machine<'_> {
     }
 
     fn running_step(&mut self, pod: &Pod, container: &Container, info: &ContainerInfo) -> Step {
+        if let Some(until) = hidden_until(container, info, self.input.now) {
+            self.wake(until);
+        }
         let verdict = self.input.observed.probes.get(&info.id);
         let failed = verdict.filter(|verdict| verdict.must_restart);
         let failed_probe = failed.and_then(|verdict| {
