@@ -18,8 +18,8 @@ mod unpack;
 pub use archive::{Archive, ArchiveImage, ImageSettings};
 pub use credentials::RegistryCredentials;
 pub(crate) use pause::{PAUSE_IMAGE, write_pause_image};
-pub(crate) use reference::repository_of;
 pub use reference::{is_latest, normalise, short_name};
+pub(crate) use reference::{repository_of, runtime_name};
 pub(crate) use unpack::{Attributes, resolve_beneath, unpack_layer};
 
 use crate::paths::UnsafePath;

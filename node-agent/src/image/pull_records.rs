@@ -3,13 +3,14 @@
 //! An image that is not recorded was on the node before, or was imported, and serves every pod, as in Kubernetes. The records also
 //! have the last imported content of the operator's archives.
 
-use super::{ImageError, RegistryCredentials, normalise, repository_of};
+use super::{RegistryCredentials, repository_of, runtime_name};
 use crate::paths::replace_file;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Credentials that may use an image on the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -42,7 +43,22 @@ struct Content {
 pub(crate) struct PullRecords {
     /// `None` keeps them in memory only.
     file: Option<PathBuf>,
-    content: Arc<Mutex<Content>>,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    content: Content,
+    /// The file is behind `content`.
+    is_unsaved: bool,
+    /// Shared by the running pulls with pull secrets, by the image's full name.
+    running: BTreeMap<String, Weak<()>>,
+}
+
+/// A running pull with a pull secret. While it exists, the end of another pull leaves the name unfinished.
+#[derive(Debug)]
+pub(crate) struct PrivatePull {
+    _running: Arc<()>,
 }
 
 /// Credentials that a pod can use for an image.
@@ -51,6 +67,18 @@ pub(crate) enum Tried<'a> {
     ByAnyone,
     /// Credentials of a pull secret.
     BySecret(&'a RegistryCredentials),
+    /// The registry has accepted none.
+    InVain,
+}
+
+impl State {
+    /// Ends the mark of an unfinished pull, unless another one of this name is running.
+    fn settle(&mut self, name: &str) {
+        self.running.retain(|_, pulls| pulls.strong_count() > 0);
+        if !self.running.contains_key(name) {
+            self.content.unfinished.remove(name);
+        }
+    }
 }
 
 impl PullRecords {
@@ -60,33 +88,41 @@ impl PullRecords {
         let content = serde_json::from_slice(&text).unwrap_or_default();
         Self {
             file: Some(file),
-            content: Arc::new(Mutex::new(content)),
+            state: Arc::new(Mutex::new(State {
+                content,
+                ..State::default()
+            })),
         }
     }
 
-    fn content(&self) -> MutexGuard<'_, Content> {
+    fn state(&self) -> MutexGuard<'_, State> {
         // No code panics while it holds this lock.
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, change: impl FnOnce(&mut Content)) {
-        let mut content = self.content();
-        let before = content.clone();
-        change(&mut content);
-        let Some(file) = self.file.as_ref().filter(|_| *content != before) else {
-            return;
-        };
-        let saved = serde_json::to_vec(&*content)
-            .map_err(std::io::Error::from)
-            .and_then(|text| replace_file(file, &text, 0o600));
-        if let Err(error) = saved {
-            tracing::warn!(file = %file.display(), %error, "cannot save who may use the pulled images");
+    /// Changes the records, and saves them.
+    fn try_change(&self, change: impl FnOnce(&mut State)) -> io::Result<()> {
+        let mut state = self.state();
+        let before = state.content.clone();
+        change(&mut state);
+        state.is_unsaved |= state.content != before;
+        if let Some(file) = self.file.as_ref().filter(|_| state.is_unsaved) {
+            replace_file(file, &serde_json::to_vec(&state.content)?, 0o600)?;
+            state.is_unsaved = false;
+        }
+        Ok(())
+    }
+
+    /// Makes a change whose loss opens no image.
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        if let Err(error) = self.try_change(change) {
+            tracing::warn!(%error, "cannot save the records of pulled images");
         }
     }
 
     /// Returns true if every pod may use an image that is on the node.
     pub(crate) fn is_open(&self, id: &str, image: &str) -> bool {
-        let content = self.content();
+        let content = &self.state().content;
         let name = runtime_name(image).unwrap_or_default();
         match content.images.get(id) {
             Some(names) => names.get(repository_of(&name)).is_some_and(|access| access.anyone),
@@ -96,7 +132,7 @@ impl PullRecords {
 
     /// Returns true if one of these credentials has pulled the image before.
     pub(crate) fn allows(&self, id: &str, image: &str, credentials: &[&RegistryCredentials]) -> bool {
-        let content = self.content();
+        let content = &self.state().content;
         let name = runtime_name(image).unwrap_or_default();
         let access = content.images.get(id).and_then(|names| names.get(repository_of(&name)));
         access.is_some_and(|access| {
@@ -110,7 +146,7 @@ impl PullRecords {
     /// must not take the image from other pods. `names` are all that the image has on the node.
     pub(crate) fn keep_open(&self, id: &str, names: &[String], image: &str) {
         let Ok(name) = runtime_name(image) else { return };
-        self.change(|content| {
+        self.change(|State { content, .. }| {
             let is_being_pulled = names
                 .iter()
                 .chain([&name])
@@ -125,28 +161,35 @@ impl PullRecords {
     }
 
     /// Notes that a pull with a pull secret starts.
-    pub(crate) fn begin(&self, image: &str) {
-        if let Ok(name) = runtime_name(image) {
-            self.change(|content| {
-                content.unfinished.insert(name);
-            });
-        }
+    ///
+    /// # Errors
+    /// If the note cannot be saved. The pull must not start then: after a restart, its image would serve every pod.
+    pub(crate) fn begin(&self, image: &str) -> io::Result<PrivatePull> {
+        let name = runtime_name(image).map_err(io::Error::other)?;
+        let mut running = Arc::new(());
+        self.try_change(|state| {
+            let others = state.running.entry(name.clone()).or_default();
+            match others.upgrade() {
+                Some(shared) => running = shared,
+                None => *others = Arc::downgrade(&running),
+            }
+            state.content.unfinished.insert(name);
+        })?;
+        Ok(PrivatePull { _running: running })
     }
 
-    /// Notes that a pull with a pull secret failed.
+    /// Notes that a pull with a pull secret failed, and that the node has no image of this name.
     pub(crate) fn abandon(&self, image: &str) {
         let name = runtime_name(image).unwrap_or_default();
-        self.change(|content| {
-            content.unfinished.remove(&name);
-        });
+        self.change(|state| state.settle(&name));
     }
 
     /// Notes that a user has imported an image. It serves every pod, even if a private image has the same content.
     pub(crate) fn note_import(&self, id: &str, image: &str) {
         let Ok(name) = runtime_name(image) else { return };
-        self.change(|content| {
-            content.unfinished.remove(&name);
-            if let Some(names) = content.images.get_mut(id) {
+        self.change(|state| {
+            state.settle(&name);
+            if let Some(names) = state.content.images.get_mut(id) {
                 names.entry(repository_of(&name).to_owned()).or_default().anyone = true;
             }
         });
@@ -155,20 +198,21 @@ impl PullRecords {
     /// Returns the content of an operator's archive at its last import.
     pub(crate) fn archive(&self, path: &Path) -> Tags {
         let key = path.display().to_string();
-        self.content().archives.get(&key).cloned().unwrap_or_default()
+        self.state().content.archives.get(&key).cloned().unwrap_or_default()
     }
 
     /// Notes that an operator's archive is imported.
     pub(crate) fn note_archive(&self, path: &Path, tags: Tags) {
-        self.change(|content| {
-            content.archives.insert(path.display().to_string(), tags);
+        self.change(|state| {
+            state.content.archives.insert(path.display().to_string(), tags);
         });
     }
 
-    /// Notes a successful pull. `names` are all that the image has on the node.
+    /// Notes the image that has the name at the end of a pull. `names` are all that the image has on the node.
     pub(crate) fn finish(&self, id: &str, names: &[String], image: &str, tried: &Tried<'_>) {
         let Ok(name) = runtime_name(image) else { return };
-        self.change(|content| {
+        self.change(|state| {
+            let content = &mut state.content;
             let is_new = !content.images.contains_key(id);
             let accesses = content.images.entry(id.to_owned()).or_default();
             // Other names of the same content were there without a record, so they serve every pod.
@@ -182,25 +226,16 @@ impl PullRecords {
                 Tried::BySecret(credentials) => {
                     access.credentials.insert(digest(credentials));
                 }
+                Tried::InVain => {}
             }
-            content.unfinished.remove(&name);
+            state.settle(&name);
         });
     }
 
     /// Forgets images that are not on the node any more.
     pub(crate) fn retain(&self, ids: &BTreeSet<String>) {
-        self.change(|content| content.images.retain(|id, _| ids.contains(id)));
+        self.change(|state| state.content.images.retain(|id, _| ids.contains(id)));
     }
-}
-
-/// Returns the full name under which the runtime stores an image. The default registry has several spellings.
-fn runtime_name(image: &str) -> Result<String, ImageError> {
-    let name = normalise(image)?;
-    Ok(match name.split_once('/') {
-        Some(("docker.io" | "index.docker.io", path)) if path.contains('/') => format!("docker.io/{path}"),
-        Some(("docker.io" | "index.docker.io", path)) => format!("docker.io/library/{path}"),
-        _ => name,
-    })
 }
 
 fn digest(credentials: &RegistryCredentials) -> String {
@@ -230,7 +265,7 @@ mod tests {
     #[test]
     fn an_imported_image_serves_all_whatever_else_has_its_content() {
         let (records, ann) = (PullRecords::default(), user("ann"));
-        records.begin("a.b/private:1");
+        records.begin("a.b/private:1").unwrap();
         let both = names(&["trireme.local/web:1", "a.b/private:1"]);
         records.finish("id", &both, "a.b/private:1", &Tried::BySecret(&ann));
         assert!(records.is_open("id", "trireme.local/web:1") && !records.is_open("id", "a.b/private:1"));
@@ -238,7 +273,7 @@ mod tests {
         records.note_import("id", "trireme.local/later:1");
         assert!(records.is_open("id", "trireme.local/later:1"));
         // A failed pull leaves no trace.
-        records.begin("a.b/other:1");
+        records.begin("a.b/other:1").unwrap();
         records.abandon("a.b/other:1");
         assert!(records.is_open("other", "a.b/other:1"));
     }
@@ -247,7 +282,7 @@ mod tests {
     fn another_spelling_of_the_registry_opens_no_image() {
         let (records, ann) = (PullRecords::default(), user("ann"));
         let (written, stored) = ("index.docker.io/shop/web:1", "docker.io/shop/web:1");
-        records.begin(written);
+        records.begin(written).unwrap();
         assert!(!records.is_open("id", stored));
         records.keep_open("id", &names(&[stored]), "shop/web@sha256:1");
         records.finish("id", &names(&[stored]), written, &Tried::BySecret(&ann));
@@ -262,7 +297,7 @@ mod tests {
         let records = PullRecords::open(file.clone());
         let (ann, bob) = (user("ann"), user("bob"));
         assert!(records.is_open("id", "a.b/private:1"), "it was there before");
-        records.begin("a.b/private:1");
+        records.begin("a.b/private:1").unwrap();
         assert!(
             !records.is_open("id", "a.b/private:1"),
             "the agent may have ended during the pull"
@@ -282,6 +317,32 @@ mod tests {
         let text = std::fs::read_to_string(&file).unwrap();
         assert!(!text.contains("ann") && !text.contains("secret"), "{text}");
         later.retain(&BTreeSet::new());
-        assert_eq!(*later.content(), Content::default());
+        assert_eq!(later.state().content, Content::default());
+    }
+
+    #[test]
+    fn a_name_stays_unfinished_until_its_last_pull_has_ended() {
+        let records = PullRecords::default();
+        let first = records.begin("a.b/private:1").unwrap();
+        records.begin("a.b/private:1").unwrap();
+        records.abandon("a.b/private:1");
+        assert!(!records.is_open("id", "a.b/private:1"));
+        drop(first);
+        records.abandon("a.b/private:1");
+        assert!(records.is_open("id", "a.b/private:1"));
+    }
+
+    #[test]
+    fn no_private_pull_begins_until_its_mark_is_saved() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("pulls.json");
+        let records = PullRecords::open(file.clone());
+        std::fs::create_dir(&file).unwrap();
+        for _ in 0..2 {
+            records.begin("a.b/private:1").unwrap_err();
+        }
+        std::fs::remove_dir(&file).unwrap();
+        records.begin("a.b/private:1").unwrap();
+        assert!(!PullRecords::open(file).is_open("id", "a.b/private:1"));
     }
 }

@@ -31,6 +31,16 @@ pub fn normalise(name: &str) -> Result<String, ImageError> {
     }
 }
 
+/// Returns the full name under which the runtime stores an image. The default registry has several spellings.
+pub(crate) fn runtime_name(image: &str) -> Result<String, ImageError> {
+    let name = normalise(image)?;
+    Ok(match name.split_once('/') {
+        Some(("docker.io" | "index.docker.io", path)) if path.contains('/') => format!("docker.io/{path}"),
+        Some(("docker.io" | "index.docker.io", path)) => format!("docker.io/library/{path}"),
+        _ => name,
+    })
+}
+
 /// Returns the full name. Without a tag, it gets the first digits of the image's id.
 pub(super) fn with_tag(name: &str, id: &str) -> Result<String, ImageError> {
     let last = name.rsplit('/').next().unwrap_or_default();

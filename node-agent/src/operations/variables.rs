@@ -1,6 +1,6 @@
 //! Resolves the variables of a container that starts: also those of services, and those that init containers have written to files.
 
-use super::{OperationContext, Order, OrderFailure, failure};
+use super::{IMAGE_INSPECT_ERROR, OperationContext, Order, OrderFailure, failure, of_runtime};
 use crate::limits;
 use crate::paths::{join_component, open_shared};
 use crate::pod::env::{Budget, ConfigProblem, Context, StartVariables};
@@ -8,7 +8,7 @@ use crate::pod::env_file::EnvFiles;
 use crate::pod::resources::is_static;
 use crate::pod::service_env;
 use crate::pod::spec::{Words, debug_containers, spec_of};
-use crate::runtime::ContainerConfig;
+use crate::runtime::{ContainerConfig, json_bytes};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -35,6 +35,9 @@ impl OperationContext {
             return Ok(());
         };
         let refused = |message: String| failure("CreateContainerConfigError", message);
+        let image = config.image_id.as_deref().unwrap_or(&config.image);
+        let image_bytes = self.runtime.image_words_bytes(image).await;
+        let image_bytes = image_bytes.map_err(of_runtime(IMAGE_INSPECT_ERROR))?;
         let variables = StartVariables {
             services: self.service_variables(pod, &order.identity.namespace).await,
             files: self.read_files(order, selectors(container)).await.map_err(refused)?,
@@ -46,7 +49,7 @@ impl OperationContext {
             pod_addresses: self.node.addresses_of(pod, &order.pod_addresses),
             at_start: Some(&variables),
         };
-        apply(&context, container, config).map_err(|problem| refused(problem.to_string()))
+        apply(&context, container, image_bytes, config).map_err(|problem| refused(problem.to_string()))
     }
 
     async fn service_variables(&self, pod: &Pod, namespace: &str) -> Vec<(String, String)> {
@@ -72,13 +75,19 @@ impl OperationContext {
     }
 }
 
-fn apply(context: &Context<'_>, container: &Container, config: &mut ContainerConfig) -> Result<(), ConfigProblem> {
+/// `image_bytes` is the size of the image's own variables and command.
+fn apply(
+    context: &Context<'_>,
+    container: &Container,
+    image_bytes: usize,
+    config: &mut ContainerConfig,
+) -> Result<(), ConfigProblem> {
     let words = Words::of(context, container, &mut Budget::of_words())?;
     let spec = spec_of(context.pod);
     let containers = spec.containers.len() + spec.init_containers.len() + spec.ephemeral_containers.len();
     let variables = words.env.iter().flat_map(|(name, value)| [name, value]);
     let texts = variables.chain(&words.command).chain(&words.args);
-    let bytes = texts.map(String::as_str).map(json_bytes).sum();
+    let bytes = image_bytes + texts.map(String::as_str).map(json_bytes).sum::<usize>();
     check_size(bytes, containers, config.resources.memory_limit_bytes)?;
     let expressions = container.volume_mounts.iter();
     for mount in expressions.filter(|mount| !mount.sub_path_expr.is_empty()) {
@@ -90,16 +99,6 @@ fn apply(context: &Context<'_>, container: &Container, config: &mut ContainerCon
     }
     (config.env, config.command, config.args) = (words.env, words.command, words.args);
     Ok(())
-}
-
-/// Returns about the size of a text in Go's JSON, in which a runtime keeps and copies it.
-fn json_bytes(text: &str) -> usize {
-    let sizes = text.chars().map(|letter| match letter {
-        '"' | '\\' | '\n' | '\r' | '\t' => 2,
-        _ if letter.is_control() || matches!(letter, '<' | '>' | '&' | '\u{2028}' | '\u{2029}') => 6,
-        _ => letter.len_utf8(),
-    });
-    sizes.sum::<usize>() + 2
 }
 
 /// Limits the words of one of a pod's `containers`. The runtime copies them for each start, hook and probe, outside the pod's limit.
@@ -116,7 +115,7 @@ fn check_size(bytes: usize, containers: usize, memory_limit_bytes: i64) -> Resul
         "put large values into a volume"
     };
     Err(ConfigProblem(format!(
-        "the variables and the command take {bytes} bytes, but only {most} fit; {remedy}, or turn off enableServiceLinks"
+        "the variables and the command take {bytes} bytes with those of the image, but only {most} fit; {remedy}, or turn off enableServiceLinks"
     )))
 }
 

@@ -28,11 +28,16 @@ fn is_image_of(container: &ContainerInfo, image: &ImageInfo) -> bool {
     names.any(|name| *name == container.image_id || *name == container.image)
 }
 
-/// Returns true for an image that a registry can provide again. An imported image has no digest.
+/// Returns true for an image that a registry can provide again. An imported name has no digest, even if a pull has brought the same
+/// content from another repository.
 fn is_replaceable(image: &ImageInfo) -> bool {
     let mut names = image.names.iter().chain(&image.digests);
     let is_pause = names.any(|name| name == PAUSE_IMAGE || PAUSE_REPOSITORIES.contains(&repository_of(name)));
-    !image.is_pinned && !is_pause && !image.digests.is_empty()
+    let is_pulled = |name: &String| {
+        let mut digests = image.digests.iter();
+        digests.any(|digest| repository_of(digest) == repository_of(name))
+    };
+    !image.is_pinned && !is_pause && !image.digests.is_empty() && image.names.iter().all(is_pulled)
 }
 
 impl ImageBook {
@@ -170,6 +175,13 @@ mod tests {
             ..image("copy")
         };
         assert!(!is_replaceable(&own));
+    }
+
+    #[test]
+    fn a_pulled_copy_does_not_make_an_imported_image_removable() {
+        let mut both = image("copy");
+        both.names.push("trireme.local/shop:1".to_owned());
+        assert!(!is_replaceable(&both));
     }
 
     #[test]

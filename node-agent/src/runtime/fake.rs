@@ -39,6 +39,10 @@ struct State {
     user: String,
     /// Pulls of this image never finish.
     silent_image: String,
+    /// Pulls of this registry user fail.
+    refused_user: Option<String>,
+    /// Size of every image's own variables, in bytes.
+    image_words_bytes: usize,
     /// Registry users of the pulls so far.
     pulled_as: Vec<Option<String>>,
 }
@@ -83,6 +87,16 @@ impl FakeRuntime {
 
 #[cfg_attr(not(test), expect(dead_code, reason = "only unit tests need it"))]
 impl FakeRuntime {
+    /// Makes the pulls of a registry user fail.
+    pub(crate) fn refuse_user(&self, user: &str) {
+        self.state().refused_user = Some(user.to_owned());
+    }
+
+    /// Sets the size of every image's own variables.
+    pub(crate) fn set_image_words_bytes(&self, bytes: usize) {
+        self.state().image_words_bytes = bytes;
+    }
+
     /// Makes every call fail with this message until it is set to `None`.
     pub(crate) fn set_failing(&self, message: Option<&str>) {
         self.state().failing = message.map(str::to_owned);
@@ -227,6 +241,12 @@ impl Runtime for FakeRuntime {
         let is_silent = {
             let mut state = self.healthy()?;
             let user = credentials.map(|credentials| credentials.username.clone());
+            if user.is_some() && user == state.refused_user {
+                return Err(RuntimeError::Pull {
+                    image: image.to_owned(),
+                    message: "unauthorized".to_owned(),
+                });
+            }
             state.pulled_as.push(user);
             !state.silent_image.is_empty() && image.starts_with(&state.silent_image)
         };
@@ -239,6 +259,10 @@ impl Runtime for FakeRuntime {
             image: image.to_owned(),
             message: "no such image".to_owned(),
         })
+    }
+
+    async fn image_words_bytes(&self, _image: &str) -> Result<usize, RuntimeError> {
+        Ok(self.healthy()?.image_words_bytes)
     }
 
     async fn import_image(&self, archive: &Path) -> Result<Vec<String>, RuntimeError> {

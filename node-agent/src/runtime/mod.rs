@@ -524,6 +524,16 @@ impl RuntimeError {
     }
 }
 
+/// Returns about the size of a text in Go's JSON, in which a runtime keeps and copies it.
+pub(crate) fn json_bytes(text: &str) -> usize {
+    let sizes = text.chars().map(|letter| match letter {
+        '"' | '\\' | '\n' | '\r' | '\t' => 2,
+        _ if letter.is_control() || matches!(letter, '<' | '>' | '&' | '\u{2028}' | '\u{2029}') => 6,
+        _ => letter.len_utf8(),
+    });
+    sizes.sum::<usize>() + 2
+}
+
 fn not_offered(operation: &'static str) -> RuntimeError {
     RuntimeError::Failed {
         operation,
@@ -560,6 +570,10 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Finds an image by name.
     async fn image(&self, image: &str) -> Result<Option<ImageInfo>, RuntimeError>;
+    /// Returns the size of an image's own variables and command in bytes, if the runtime copies them outside the limits of a pod.
+    async fn image_words_bytes(&self, _image: &str) -> Result<usize, RuntimeError> {
+        Ok(0)
+    }
     /// Pulls an image, with the given credentials if there are any.
     async fn pull_image(&self, image: &str, credentials: Option<&RegistryCredentials>) -> Result<(), RuntimeError>;
     /// Returns a directory on the file system of the images.

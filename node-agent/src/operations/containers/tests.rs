@@ -603,10 +603,19 @@ async fn a_private_image_looks_like_a_missing_one() {
     const IMAGE: &str = "shop/web:1";
     let bench = bench(None, None);
     // An unfinished pull with a Secret makes the image private.
-    bench.context.pulls.records.begin(IMAGE);
+    bench.context.pulls.records.begin(IMAGE).unwrap();
     for image in [IMAGE, "shop/absent:1"] {
         let ensured = bench.context.ensure_image(&bench.order, image, PullPolicy::Never);
         let expected = format!("Container image {image:?} is not present with pull policy of Never");
         assert_eq!(ensured.await.unwrap_err().message, expected);
     }
+}
+
+#[tokio::test]
+async fn the_variables_of_an_image_count_as_the_containers_own() {
+    let bench = bench(None, None);
+    bench
+        .runtime
+        .set_image_words_bytes(limits::EXPANDED_WORDS_MAX_BYTES + 1);
+    assert_eq!(bench.start().await.unwrap_err().reason, "CreateContainerConfigError");
 }

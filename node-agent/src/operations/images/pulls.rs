@@ -106,31 +106,50 @@ struct Pull {
 impl Pull {
     async fn run(self, permits: Permits, namespace: String) -> Pulled {
         let _permit = permits.for_pull(&namespace).await;
-        let pulled = self.attempts().await;
-        if pulled.is_err() && !self.secrets.is_empty() {
-            self.records.abandon(&self.image);
-        }
-        pulled.map_err(|error| reason_of(&self.image, &error))
-    }
-
-    /// Tries the credentials in order until one succeeds. Without any, the pull is anonymous.
-    async fn attempts(&self) -> Result<Option<ImageInfo>, RuntimeError> {
-        let mut refused = None;
+        let failed = |error| reason_of(&self.image, &error);
+        let mut private = None;
         if !self.secrets.is_empty() {
-            if let Some(found) = self.runtime.image(&self.image).await? {
+            if let Some(found) = self.runtime.image(&self.image).await.map_err(failed)? {
                 self.records.keep_open(&found.id, &found.names, &self.image);
             }
-            self.records.begin(&self.image);
+            let unsaved = |error| {
+                failure(
+                    "ErrImagePull",
+                    format!("cannot record the pull of a private image: {error}"),
+                )
+            };
+            private = Some(self.records.begin(&self.image).map_err(unsaved)?);
         }
+        let tried = self.attempts().await;
+        if tried.is_err() && private.is_none() {
+            return tried.map(|_| None).map_err(failed);
+        }
+        // Also after a failure: an interrupted pull with other credentials may have brought the image.
+        let found = self.runtime.image(&self.image).await;
+        drop(private);
+        match &found {
+            Ok(Some(found)) => {
+                let tried = tried.as_ref().unwrap_or(&Tried::InVain);
+                self.records.finish(&found.id, &found.names, &self.image, tried);
+            }
+            Ok(None) => self.records.abandon(&self.image),
+            Err(_) => {}
+        }
+        tried.and(found).map_err(failed)
+    }
+
+    /// Tries the credentials in order, and returns those that succeed. Without any, the pull is anonymous.
+    async fn attempts(&self) -> Result<Tried<'_>, RuntimeError> {
+        let mut refused = None;
         for credentials in &self.secrets {
             match self.runtime.pull_image(&self.image, Some(credentials)).await {
-                Ok(()) => return self.record(&Tried::BySecret(credentials)).await,
+                Ok(()) => return Ok(Tried::BySecret(credentials)),
                 Err(error) => refused = Some(error),
             }
         }
         for credentials in self.providers.of_image(&self.image).await {
             match self.runtime.pull_image(&self.image, Some(&credentials)).await {
-                Ok(()) => return self.record(&Tried::ByAnyone).await,
+                Ok(()) => return Ok(Tried::ByAnyone),
                 Err(error) => refused = Some(error),
             }
         }
@@ -138,15 +157,7 @@ impl Pull {
             return Err(error);
         }
         self.runtime.pull_image(&self.image, None).await?;
-        self.record(&Tried::ByAnyone).await
-    }
-
-    async fn record(&self, tried: &Tried<'_>) -> Result<Option<ImageInfo>, RuntimeError> {
-        let found = self.runtime.image(&self.image).await?;
-        if let Some(found) = &found {
-            self.records.finish(&found.id, &found.names, &self.image, tried);
-        }
-        Ok(found)
+        Ok(Tried::ByAnyone)
     }
 }
 
@@ -248,5 +259,26 @@ mod tests {
         // A finished pull is not shared: the image may have changed.
         anonymous().await.unwrap();
         assert_eq!(fake.pulled_as().len(), 3);
+    }
+
+    #[tokio::test]
+    async fn a_refused_pull_does_not_open_the_image_of_an_interrupted_one() {
+        let image = "a.b/private:1";
+        let fake = Arc::new(FakeRuntime::with_images(&[image]));
+        fake.refuse_user("eve");
+        let runtime: Arc<dyn Runtime> = fake;
+        let (pulls, permits) = (Pulls::default(), Permits::default());
+        pulls.records.begin(image).unwrap();
+        let eve = RegistryCredentials {
+            username: "eve".to_owned(),
+            password: String::new(),
+        };
+        let secrets = [&eve];
+        pulls
+            .pull(&runtime, &permits, "other", image, &secrets)
+            .await
+            .unwrap_err();
+        let id = runtime.image(image).await.unwrap().unwrap().id;
+        assert!(!pulls.records.is_open(&id, image) && !pulls.records.allows(&id, image, &secrets));
     }
 }

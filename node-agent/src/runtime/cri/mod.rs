@@ -723,6 +723,15 @@ impl Runtime for CriRuntime {
         Ok(answer.image.map(image_info))
     }
 
+    async fn image_words_bytes(&self, image: &str) -> Result<usize, RuntimeError> {
+        let request = cri::ImageStatusRequest {
+            image: Some(messages::image_spec(image)),
+            verbose: true,
+        };
+        let answer = call("looking up an image", self.images.clone().image_status(request)).await?;
+        Ok(pulled::words_bytes(&answer))
+    }
+
     async fn images(&self) -> Result<Vec<ImageInfo>, RuntimeError> {
         let request = cri::ListImagesRequest::default();
         let answer = call("listing images", self.images.clone().list_images(request)).await?;
@@ -783,7 +792,7 @@ impl Runtime for CriRuntime {
             let mut images = self.images.clone();
             let pulled = images.pull_image(request);
             let answer = call_within("pulling an image", limits::IMAGE_PULL_TIMEOUT, pulled).await?;
-            pulled::check(images, self.socket.clone(), answer.image_ref.clone()).await?;
+            pulled::check(images, self.socket.clone(), image, answer.image_ref.clone()).await?;
             // With the policy `Always`, most pulls unpack nothing.
             Ok::<_, RuntimeError>(present.is_none_or(|present| present.id != answer.image_ref))
         };

@@ -3,7 +3,7 @@
 //! The runtime keeps each configuration in memory, outside the limits of pods. Its list of images contains their users, so a few long
 //! ones would break the list, and with it the removal of unused images.
 
-use super::super::RuntimeError;
+use super::super::{RuntimeError, json_bytes};
 use super::{call, is_too_large, messages, run_tool};
 use crate::image::repository_of;
 use crate::limits::{IMAGE_CONFIGURATION_MAX_BYTES, IMAGE_USER_MAX_BYTES};
@@ -15,12 +15,15 @@ use trireme_proto::cri::v1::image_service_client::ImageServiceClient;
 
 const OPERATION: &str = "checking a pulled image";
 
-/// Removes the image with this id and fails, if it is too large. Else makes sure that it has a digest. Goes on if the caller stops waiting.
+/// Removes the image with this id and fails, if it is too large. Else makes sure that the pulled name has a digest. Goes on if the
+/// caller stops waiting.
 pub(super) async fn check(
     mut images: ImageServiceClient<Channel>,
     socket: PathBuf,
+    name: &str,
     id: String,
 ) -> Result<(), RuntimeError> {
+    let name = crate::image::runtime_name(name)?;
     let check = tokio::spawn(async move {
         let image = Some(messages::image_spec(&id));
         let request = cri::ImageStatusRequest {
@@ -31,7 +34,7 @@ pub(super) async fn check(
         let missing = status
             .as_ref()
             .ok()
-            .and_then(|status| missing_digest(status.image.as_ref()?));
+            .and_then(|status| missing_digest(status.image.as_ref()?, &name));
         let is_refused = status.map_or_else(|error| is_too_large(&error), |status| is_oversized(&status));
         if is_refused {
             let _ = call(OPERATION, images.remove_image(cri::RemoveImageRequest { image })).await;
@@ -55,18 +58,21 @@ pub(super) async fn check(
     })
 }
 
-/// Returns a name with a digest for an image that lacks one. containerd 1 records none for Docker's schema 1, so the image would count
-/// as imported and stay for ever.
-fn missing_digest(image: &cri::Image) -> Option<String> {
-    // Another pull can have taken its name.
-    let repository = image
-        .repo_tags
-        .first()
-        .map_or("trireme.local/pulled", |name| repository_of(name));
-    image
-        .repo_digests
-        .is_empty()
-        .then(|| format!("{repository}@{}", image.id))
+/// Returns a name with a digest if the image has none in the repository of `name`. containerd 1 records none for Docker's schema 1, so
+/// the image would count as imported and stay for ever.
+fn missing_digest(image: &cri::Image, name: &str) -> Option<String> {
+    let repository = repository_of(name);
+    let mut digests = image.repo_digests.iter();
+    (!digests.any(|digest| repository_of(digest) == repository)).then(|| format!("{repository}@{}", image.id))
+}
+
+/// Returns the size of the variables and the command in the verbose status of an image, as JSON.
+pub(super) fn words_bytes(status: &cri::ImageStatusResponse) -> usize {
+    let info = status.info.get("info").and_then(|text| serde_json::from_str(text).ok());
+    let info: serde_json::Value = info.unwrap_or_default();
+    let lists = ["Env", "Entrypoint", "Cmd"].map(|name| info["imageSpec"]["config"][name].as_array());
+    let words = lists.into_iter().flatten().flatten();
+    words.filter_map(serde_json::Value::as_str).map(json_bytes).sum()
 }
 
 fn is_oversized(status: &cri::ImageStatusResponse) -> bool {
@@ -100,8 +106,18 @@ mod tests {
             repo_tags: vec!["a.b:5000/old:1".to_owned()],
             ..Default::default()
         };
-        image.repo_digests = missing_digest(&image).into_iter().collect();
+        image.repo_digests = missing_digest(&image, "a.b:5000/old:1").into_iter().collect();
         assert_eq!(image.repo_digests, ["a.b:5000/old@sha256:1f"]);
-        assert_eq!(missing_digest(&image), None);
+        assert_eq!(missing_digest(&image, "a.b:5000/old:2"), None);
+        assert_eq!(missing_digest(&image, "a.b/copy:1").unwrap(), "a.b/copy@sha256:1f");
+    }
+
+    #[test]
+    fn variables_and_command_count_but_the_history_does_not() {
+        let mut status = cri::ImageStatusResponse::default();
+        assert_eq!(words_bytes(&status), 0);
+        let info = r#"{"imageSpec":{"config":{"Env":["A=<"],"Cmd":["run"]},"history":[{"comment":"long"}]}}"#;
+        status.info.insert("info".to_owned(), info.to_owned());
+        assert_eq!(words_bytes(&status), json_bytes("A=<") + json_bytes("run"));
     }
 }
