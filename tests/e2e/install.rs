@@ -195,11 +195,6 @@ fn machines_are_installed_with_one_command_each() -> Result<()> {
     second.run(&format!("{join} {ports}"))?;
     let members = first.run("trireme cluster members")?;
     ensure!(members.contains("oar-1") && members.contains("oar-2"), "{members}");
-    // Without a majority, a server's data may be needed for a recovery.
-    first.run("systemctl stop trireme-server")?;
-    let (is_done, said) = second.try_run("trireme uninstall --yes")?;
-    ensure!(!is_done && said.contains("nothing was deleted"), "{said}");
-    first.run("systemctl start trireme-server && trireme create configmap after-the-pause")?;
     let said = second.run("trireme uninstall --yes")?;
     ensure!(said.contains("oar-2 has left the cluster"), "{said}");
     let members = first.run("trireme cluster members")?;
@@ -213,6 +208,11 @@ fn remove(machine: &Machine) -> Result<()> {
         "mkdir -p /var/lib/trireme-agent/volumes/photos /var/lib/trireme/audit/disk && \
          mount -t tmpfs tmpfs /var/lib/trireme/audit/disk && touch /var/lib/trireme/audit/disk/letter",
     )?;
+    // If the cluster does not answer, a recovery may need the server's data.
+    machine.run("systemctl stop trireme-server")?;
+    let (is_done, said) = machine.try_run("trireme uninstall --yes")?;
+    ensure!(!is_done && said.contains("nothing was deleted"), "{said}");
+    machine.run("systemctl start trireme-server")?;
     let (confirmed, said) = machine.try_run("trireme uninstall")?;
     ensure!(!confirmed && said.contains("ALL DATA OF THE CLUSTER"), "{said}");
     machine
