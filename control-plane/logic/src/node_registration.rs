@@ -135,6 +135,12 @@ pub fn is_registered_by(node: &Node, installation: Option<&str>) -> bool {
     belongs_to(node, installation) && !may_join(node, None)
 }
 
+/// True if a change deletes a node, or takes it from the installation that owned it.
+#[must_use]
+pub fn changes_owner(old: &Node, new: Option<&Node>) -> bool {
+    new.is_none_or(|new| !belongs_to(new, annotation(old, INSTALLATION)))
+}
+
 /// True if a new certificate for the name of this Node may be given to an agent of this installation. That takes the
 /// installation that owns the name, or a Node that an administrator made and no agent has used yet.
 #[must_use]

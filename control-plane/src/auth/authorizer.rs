@@ -19,12 +19,13 @@ use trireme_logic::{
     flow_control::{self, Distinguisher, FlowIndex},
     kind::KindInfo,
     kinds::Catalogue,
+    node_registration::changes_owner,
     object::Object,
     rbac::{self, ALL, Access, EscalationError, RbacIndex, check_escalation},
     world::Change,
 };
 use trireme_proto::{
-    api::{authentication::v1::UserInfo, rbac::v1::PolicyRule},
+    api::{authentication::v1::UserInfo, core::v1::Node, rbac::v1::PolicyRule},
     v1::ResourceRef,
 };
 use trireme_store::{flow_control::Flow, kv::Revision};
@@ -46,7 +47,7 @@ pub struct Authorizer {
     index: RwLock<RbacIndex>,
     /// Priorities of requests.
     flows: RwLock<FlowIndex>,
-    /// Number of changes of roles and bindings.
+    /// Number of changes of roles, of bindings and of the owners of nodes.
     changes: watch::Sender<u64>,
     /// Objects of nodes. Without it, nodes read only themselves.
     nodes: OnceLock<Arc<dyn NodeObjects>>,
@@ -165,6 +166,10 @@ impl Authorizer {
             flows.apply(first);
             of_flows.for_each(|change| flows.apply(change));
         }
+        let mut nodes = changes.iter().filter_map(|change| change.of::<Node>());
+        if nodes.any(|(old, new)| old.is_some_and(|old| changes_owner(old, new))) {
+            self.changes.send_modify(|number| *number += 1);
+        }
         let mut changes = changes.iter().filter(|change| change.info.group == rbac::GROUP);
         if let Some(first) = changes.next() {
             let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
@@ -232,7 +237,7 @@ impl Authorizer {
         let _ = tokio::time::timeout(PERMISSIONS_WAIT, reached).await;
     }
 
-    /// Returns a receiver that is notified of changes of roles and bindings.
+    /// Returns a receiver that is notified of changes of roles, of bindings and of the owners of nodes.
     pub(super) fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }

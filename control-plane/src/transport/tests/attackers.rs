@@ -680,6 +680,22 @@ async fn the_certificate_of_a_replaced_node_opens_nothing() {
     assert!(answer.to_string().contains("another installation"), "{answer}");
 }
 
+#[tokio::test]
+async fn the_watches_of_a_stolen_node_end_before_the_next_periodic_check() {
+    let server = cluster().await;
+    create_pod_on_n7(&server).await;
+    let stolen = register_n7(&server, "first").await;
+    let watch = "GET /api/v1/namespaces/shop/secrets?fieldSelector=metadata.name=key&watch=1";
+    let answer = stolen.send(&server, watch, &json!({})).await;
+    assert_eq!(answer.status(), 200);
+    let admin = Caller::certified(Profile::admin());
+    let node = json!({"metadata": {"name": "n7", "annotations": {INSTALLATION: "stolen"}}});
+    assert_eq!(admin.ask(&server, "PUT /api/v1/nodes/n7", &node).await.0, 200);
+    assert!(PATIENCE < crate::limits::CREDENTIALS_CHECK_PERIOD);
+    let rest = tokio::time::timeout(PATIENCE, answer.into_body().collect()).await;
+    rest.expect("the watch ends").expect("without an error");
+}
+
 /// A node reads its pods and what these use, and creates tokens for them only.
 #[tokio::test]
 async fn a_node_reads_what_its_pods_use() {
