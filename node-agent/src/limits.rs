@@ -250,7 +250,7 @@ pub(crate) const EVICTION_GRACE_SECONDS: i64 = 1;
 /// Maximum size of a message on the assignment stream, in bytes.
 pub(crate) const ASSIGNMENTS_MESSAGE_MAX_BYTES: usize = 64 * 1024 * 1024;
 /// Estimated memory of a namespace's decoded pods from which further ones are refused, in bytes. Started pods are ended at twice as
-/// much. Ended pods have the same limit once more. An ordinary pod takes about 20 KiB.
+/// much. Ended pods have the same limit once more; further ones lose their logs. An ordinary pod takes about 20 KiB.
 pub(crate) const ASSIGNED_PODS_PER_NAMESPACE_MAX_BYTES: usize = 48 * 1024 * 1024;
 /// Period for checking the certificate's expiry.
 pub(crate) const CERTIFICATE_CHECK_PERIOD: Duration = Duration::from_secs(60);

@@ -103,7 +103,10 @@ pub(crate) fn build(
     }
     status.observed_generation = pod.metadata.as_ref().map_or(0, |meta| meta.generation);
     status.start_time = journal.started_at.map(time);
-    status.qos_class = QosClass::of(spec).name().to_owned();
+    // The class never changes, and the excerpt of a refused pod has no resources.
+    if status.qos_class.is_empty() {
+        QosClass::of(spec).name().clone_into(&mut status.qos_class);
+    }
     if let Some(granted) = spec
         .resources
         .clone()

@@ -100,6 +100,7 @@ impl<'a> Sequence<'a> {
         self.begun.attachments.append(&mut change.attachments);
         self.begun.device_claims.append(&mut change.device_claims);
         self.begun.trust_bundles.append(&mut change.trust_bundles);
+        self.begun.removals.append(&mut change.removals);
         if message.more {
             return Ok(None);
         }
@@ -107,7 +108,6 @@ impl<'a> Sequence<'a> {
         *self.seen_revision = message.revision;
         Ok(Some(AssignmentChange {
             complete: change.complete,
-            removals: change.removals,
             ..std::mem::take(&mut self.begun)
         }))
     }
@@ -127,12 +127,21 @@ fn decode(message: &v1::AssignmentsMessage, budget: &mut PodBudget) -> Result<As
         match AssignedKind::try_from(object.kind) {
             Ok(AssignedKind::Pod) => {
                 let mut pod = Pod::decode(bytes).map_err(malformed)?;
-                if budget.charge(&mut pod, &object.object) == Fit::Refused {
-                    change
-                        .refused_pods
-                        .extend(pod.metadata.iter().map(|meta| meta.uid.clone()));
+                let fit = budget.charge(&mut pod, &object.object);
+                let meta = pod.metadata.get_or_insert_default();
+                match fit {
+                    Fit::Kept => change.pods.push(pod),
+                    Fit::Refused => {
+                        change.refused_pods.push(meta.uid.clone());
+                        change.pods.push(pod);
+                    }
+                    Fit::Dropped => change.removals.push(Removal {
+                        kind: AssignedKind::Pod,
+                        namespace: meta.namespace.clone(),
+                        name: meta.name.clone(),
+                        uid: meta.uid.clone(),
+                    }),
                 }
-                change.pods.push(pod);
             }
             Ok(AssignedKind::ConfigMap) => change.config_maps.push(ConfigMap::decode(bytes).map_err(malformed)?),
             Ok(AssignedKind::Secret) => change.secrets.push(Secret::decode(bytes).map_err(malformed)?),

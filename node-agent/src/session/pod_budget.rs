@@ -1,7 +1,7 @@
 //! Limits the memory of the decoded pods of each namespace (I9). Pure.
 //!
 //! A decoded pod can take a hundred times its encoded size, and any number of pods can name a node. Of a pod beyond the limit, the
-//! agent keeps only what it needs to end the pod and to report that.
+//! agent keeps only what it needs to end the pod and to report that. Of an ended pod beyond the limit, it keeps nothing.
 
 use crate::limits::ASSIGNED_PODS_PER_NAMESPACE_MAX_BYTES;
 use crate::static_pods::MIRROR;
@@ -28,10 +28,12 @@ struct Account {
 /// Result of counting a pod.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Fit {
-    /// The agent can keep the pod as it is now.
+    /// The pod is whole.
     Kept,
     /// Only an excerpt is left, so the pod cannot run.
     Refused,
+    /// The pod has ended, and the agent must treat it as removed.
+    Dropped,
 }
 
 impl PodBudget {
@@ -53,8 +55,11 @@ impl PodBudget {
         self.release(&uid);
         let used_bytes = self.used_bytes.get(&account).copied().unwrap_or(0) + bytes;
         if used_bytes > most_bytes {
-            cut_down(pod);
-            return if account.has_ended { Fit::Kept } else { Fit::Refused };
+            if account.has_ended {
+                return Fit::Dropped;
+            }
+            cut_down(pod, is_started);
+            return Fit::Refused;
         }
         self.used_bytes.insert(account.clone(), used_bytes);
         self.charges.insert(uid, (account, bytes));
@@ -71,19 +76,22 @@ impl PodBudget {
     }
 }
 
-/// Keeps what the pod's end, its status and its network policies depend on. Each server keeps as much of every pod.
-fn cut_down(pod: &mut Pod) {
+/// Keeps only the name of a new pod, because any number of them can arrive. Of a started one, also keeps what its end, its status and
+/// its network policies depend on.
+fn cut_down(pod: &mut Pod, is_started: bool) {
     pod.metadata = pod.metadata.take().map(|mut whole| ObjectMeta {
+        labels: if is_started { whole.labels } else { BTreeMap::new() },
         annotations: whole.annotations.remove_entry(MIRROR).into_iter().collect(),
         owner_references: Vec::new(),
         finalizers: Vec::new(),
         ..whole
     });
-    let Some(whole) = pod.spec.take() else { return };
+    let Some(whole) = pod.spec.replace(PodSpec::default()).filter(|_| is_started) else {
+        return;
+    };
     let excerpt = |whole: Container| Container {
         name: whole.name,
         image: whole.image,
-        resources: whole.resources,
         restart_policy: whole.restart_policy,
         ..Container::default()
     };
@@ -100,7 +108,6 @@ fn cut_down(pod: &mut Pod) {
         containers: whole.containers.into_iter().map(excerpt).collect(),
         init_containers: whole.init_containers.into_iter().map(excerpt).collect(),
         ephemeral_containers,
-        resources: whole.resources,
         restart_policy: whole.restart_policy,
         host_network: whole.host_network,
         termination_grace_period_seconds: whole.termination_grace_period_seconds,
@@ -140,9 +147,9 @@ mod tests {
         };
         let encoded = pod.encode_to_vec();
         let fit = budget.charge(&mut pod, &encoded);
-        let container = &pod.spec.as_ref().unwrap().containers[0];
-        assert_eq!(container.name, "main");
-        (fit, !container.args.is_empty())
+        let containers = &pod.spec.as_ref().unwrap().containers;
+        assert_eq!(containers.is_empty(), fit == Fit::Refused && phase == "Pending");
+        (fit, containers.iter().any(|container| !container.args.is_empty()))
     }
 
     #[test]
@@ -167,7 +174,7 @@ mod tests {
         for (uid, phase, expected) in [
             ("a", "Succeeded", (Fit::Kept, true)),
             ("b", "Failed", (Fit::Kept, true)),
-            ("c", "Failed", (Fit::Kept, false)),
+            ("c", "Failed", (Fit::Dropped, true)),
             ("d", "Pending", (Fit::Kept, true)),
             ("e", "Pending", (Fit::Kept, true)),
             ("f", "Running", (Fit::Kept, true)),

@@ -179,7 +179,9 @@ impl<'a> Machine<'a> {
                 .and_then(|entry| entry.last.as_ref());
             last.is_some_and(|end| end.exit_code == 0)
         };
-        let succeeded = spec_of(pod).containers.iter().all(ended_well);
+        // The excerpt of a refused pod has no containers.
+        let containers = &spec_of(pod).containers;
+        let succeeded = !containers.is_empty() && containers.iter().all(ended_well);
         self.journal.finished = Some(Finish {
             succeeded,
             reason: String::new(),
