@@ -155,7 +155,7 @@ pub(crate) const HEARTBEAT_PERIOD_MIN: Duration = Duration::from_millis(100);
 pub(crate) const HEARTBEAT_PERIOD_MAX: Duration = Duration::from_secs(60);
 /// Time for which status reports are collected before a batch is sent, unless a pod's readiness changes.
 pub(crate) const STATUS_BATCH_PERIOD: Duration = Duration::from_millis(100);
-/// Time after its start from which a container with `stdinOnce` is reported as running. The kubelet takes as long on average.
+/// Time after its start from which a container with `stdin` is reported as running. The kubelet takes as long on average.
 pub(crate) const ATTACHED_START_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of status reports in one batch.
 pub(crate) const STATUS_BATCH_MAX: usize = 500;

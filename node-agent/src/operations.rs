@@ -284,7 +284,7 @@ impl OperationContext {
                 .map_err(of_runtime("RemovePodSandboxError")),
             Operation::ReleaseVolumes => {
                 self.release_volumes(&order.identity.uid, permit).await?;
-                self.unmount_volumes(order.identity.uid).await
+                self.release_own_volumes(order.identity.uid, order.pod).await
             }
             Operation::RemoveData => {
                 let identity = order.identity.clone();
@@ -331,11 +331,15 @@ impl OperationContext {
         released.map_err(|message| failure("UnmountVolumeError", message))
     }
 
-    /// Unmounts the volumes that the agent has mounted for a finished pod. Those in memory would keep their memory.
-    async fn unmount_volumes(&self, uid: String) -> Result<(), OrderFailure> {
+    /// Frees the memory and the disk space of the volumes that the agent has made for a finished pod.
+    async fn release_own_volumes(&self, uid: String, pod: Option<Arc<Pod>>) -> Result<(), OrderFailure> {
         let layout = self.layout.clone();
-        let unmounted = tokio::task::spawn_blocking(move || volume::unmount(&layout, &uid)).await;
-        unmounted
+        let released = tokio::task::spawn_blocking(move || {
+            let volumes = pod.as_deref().map_or(&[][..], |pod| &spec_of(pod).volumes);
+            volume::release(&layout, &uid, volumes)
+        });
+        released
+            .await
             .unwrap_or_else(|error| Err(std::io::Error::other(error)))
             .map_err(|error| failure("UnmountVolumeError", error.to_string()))
     }

@@ -33,10 +33,10 @@ pub(crate) fn may_run(container: &ContainerInfo) -> bool {
     }
 }
 
-/// Returns the time until which a running container is reported as waiting, if that has not come yet. `kubectl run -i` attaches to a
-/// running container and misses its earlier output, but prints the log of one that has ended.
+/// Returns the time until which a running container is reported as waiting, if that has not come yet. `kubectl run -i` and `debug -i`
+/// attach to a running container and miss its earlier output, but print the log of one that has ended.
 pub(crate) fn hidden_until(container: &Container, info: &ContainerInfo, now: Now) -> Option<Tick> {
-    let is_attached = container.stdin_once && info.attempt == 0 && info.started_at <= now.wall;
+    let is_attached = container.stdin && info.attempt == 0 && info.started_at <= now.wall;
     let until = is_attached.then(|| now.tick_of(info.started_at).plus(limits::ATTACHED_START_DELAY))?;
     (now.tick < until).then_some(until)
 }

@@ -284,7 +284,8 @@ pub(crate) enum Operation {
     },
     /// Remove a stopped sandbox.
     RemoveSandbox { sandbox_id: String },
-    /// Unmount the volumes of a finished pod, so that other nodes can have those of storage drivers, and other pods its memory.
+    /// Unmount the volumes of a finished pod, so that other nodes can have those of storage drivers, and other pods its memory and
+    /// the disk space of its emptyDir volumes.
     ReleaseVolumes,
     /// Remove the pod's volumes and logs.
     RemoveData,

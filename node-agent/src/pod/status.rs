@@ -20,6 +20,8 @@ use trireme_proto::api::core::v1::{
 
 /// Exit codes above this are signal numbers plus this value.
 const SIGNAL_BASE: i32 = 128;
+/// Highest signal number of Linux.
+const SIGNAL_MAX: i32 = 64;
 
 /// Reason why a container is waiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -288,7 +290,7 @@ impl Builder<'_> {
     fn terminated_state(&self, end: &ContainerEnd) -> ContainerState {
         let terminated = ContainerStateTerminated {
             exit_code: end.exit_code,
-            signal: if end.exit_code > SIGNAL_BASE {
+            signal: if (SIGNAL_BASE..=SIGNAL_BASE + SIGNAL_MAX).contains(&end.exit_code) {
                 end.exit_code - SIGNAL_BASE
             } else {
                 0

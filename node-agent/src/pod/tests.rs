@@ -532,19 +532,21 @@ fn a_finished_pod_gives_its_volumes_back() {
 }
 
 #[test]
-fn a_finished_pod_gives_the_memory_of_its_volumes_back() {
-    let mut source = VolumeSource::default();
-    source.empty_dir.get_or_insert_default().medium = "Memory".to_owned();
-    let mut pod = mk_pod("Never", vec![mk_container("main")]);
-    pod.spec.as_mut().unwrap().volumes = vec![Volume {
-        name: "cache".to_owned(),
-        volume_source: Some(source),
-    }];
-    let mut world = World::new(pod);
-    world.node.runtime_name = "containerd".to_owned();
-    world.settle();
-    world.exit("main", 0);
-    assert_eq!(world.settle(), ["stop sandbox", "release volumes"]);
+fn a_finished_pod_gives_the_room_of_its_volumes_back() {
+    for medium in ["Memory", ""] {
+        let mut source = VolumeSource::default();
+        source.empty_dir.get_or_insert_default().medium = medium.to_owned();
+        let mut pod = mk_pod("Never", vec![mk_container("main")]);
+        pod.spec.as_mut().unwrap().volumes = vec![Volume {
+            name: "cache".to_owned(),
+            volume_source: Some(source),
+        }];
+        let mut world = World::new(pod);
+        world.node.runtime_name = "containerd".to_owned();
+        world.settle();
+        world.exit("main", 0);
+        assert_eq!(world.settle(), ["stop sandbox", "release volumes"]);
+    }
 }
 
 #[test]
@@ -2018,7 +2020,7 @@ fn a_pod_gives_up_the_address_of_a_lost_sandbox() {
 #[test]
 fn a_short_command_of_kubectl_run_is_never_shown_as_running() {
     let container = Container {
-        stdin_once: true,
+        stdin: true,
         ..mk_container("a")
     };
     let mut world = World::new(mk_pod("Never", vec![container]));
@@ -2028,4 +2030,19 @@ fn a_short_command_of_kubectl_run_is_never_shown_as_running() {
     assert_eq!(world.plan().wake_at, Some(shown_at));
     world.pass(1);
     assert_eq!(world.status().phase, "Running");
+}
+
+#[test]
+fn an_init_container_that_a_reboot_cuts_off_follows_the_restart_policy() {
+    for (policy, phase, runs_again) in [("Never", "Failed", false), ("OnFailure", "Pending", true)] {
+        let mut pod = mk_pod(policy, vec![mk_container("main")]);
+        pod.spec.as_mut().unwrap().init_containers = vec![mk_container("migrate")];
+        let mut world = World::new(pod);
+        world.settle();
+        world.exit("migrate", 255);
+        world.observed.sandboxes[0].state = SandboxState::NotReady;
+        let steps = world.settle();
+        assert_eq!(steps.contains(&"run migrate 1".to_owned()), runs_again, "{steps:?}");
+        assert_eq!(world.status().phase, phase);
+    }
 }

@@ -189,9 +189,22 @@ pub(crate) fn is_mount(volume: &Volume) -> bool {
         || of_source.is_some_and(|source| memory::can_hold_secrets(source) || source.image.is_some())
 }
 
-/// Unmounts everything in a pod's directory. Volumes in memory lose their files.
-pub(crate) fn unmount(layout: &Layout, uid: &str) -> io::Result<()> {
-    unmount_below(&layout.pod(uid).map_err(io::Error::other)?)
+/// Returns true for an emptyDir volume.
+pub(crate) fn is_empty_dir(volume: &Volume) -> bool {
+    volume
+        .volume_source
+        .as_ref()
+        .is_some_and(|source| source.empty_dir.is_some())
+}
+
+/// Unmounts everything in the directory of a finished pod, and removes the emptyDir volumes among `volumes`.
+pub(crate) fn release(layout: &Layout, uid: &str, volumes: &[Volume]) -> io::Result<()> {
+    let directory = layout.pod(uid).map_err(io::Error::other)?;
+    unmount_below(&directory)?;
+    for volume in volumes.iter().filter(|volume| is_empty_dir(volume)) {
+        remove_tree(&join_component(&directory.join("volumes"), &volume.name).map_err(io::Error::other)?)?;
+    }
+    Ok(())
 }
 
 /// Removes a pod's volumes and logs. Deletes nothing below a mount, because that may be a directory of the host.
@@ -290,6 +303,27 @@ mod tests {
         };
         assert_eq!(group_of_volume(&References::default(), &pod, &claim(false)), Some(7));
         assert_eq!(group_of_volume(&References::default(), &pod, &claim(true)), None);
+    }
+
+    #[test]
+    fn a_finished_pod_loses_its_empty_directories() {
+        let directory = tempfile::tempdir().unwrap();
+        let layout = Layout::new(directory.path().to_owned());
+        let place = layout.pod("uid").unwrap().join("volumes/cache");
+        std::fs::create_dir_all(place.join("full")).unwrap();
+        let mut cache = Volume {
+            name: "cache".to_owned(),
+            ..Volume::default()
+        };
+        cache
+            .volume_source
+            .get_or_insert_default()
+            .empty_dir
+            .get_or_insert_default();
+        for _ in 0..2 {
+            release(&layout, "uid", std::slice::from_ref(&cache)).unwrap();
+            assert!(!place.exists());
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 mod resizing;
 mod step;
 
-use super::containers::{Run, may_run, newest_run, record_observations};
+use super::containers::{Run, exit_code_of_init, may_run, newest_run, record_observations};
 use super::env::Budget;
 use super::restart::{AfterEnd, RestartPolicy, after_end};
 use super::spec::{debug_containers, runtime_handler, sandbox_config, spec_of};
@@ -17,8 +17,8 @@ use crate::limits;
 use crate::plugins::csi::volume::{awaited_attachment, of_pod};
 use crate::runtime::{ContainerInfo, ContainerState, SandboxInfo, SandboxState};
 use crate::time::Tick;
-use crate::volume::is_mount;
 use crate::volume::nfs::NfsMount;
+use crate::volume::{is_empty_dir, is_mount};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use step::Step;
@@ -232,6 +232,7 @@ impl<'a> Machine<'a> {
         let is_export =
             |volume| NfsMount::of(self.input.references, &node.layout, self.input.identity, volume).is_some();
         let has_mounts = node.mounts_volumes() && volumes.any(|volume| is_mount(volume) || is_export(volume));
+        self.journal.holds_volumes |= spec_of(pod).volumes.iter().any(is_empty_dir);
         self.journal.holds_volumes |= has_mounts || !of_pod(pod, self.input.identity, self.input.references).is_empty();
         if let Some(step) = self.volume_images_step(pod) {
             return step;
@@ -380,6 +381,9 @@ impl<'a> Machine<'a> {
         if self.finish_if_done(pod) {
             return self.wind_down(pod);
         }
+        if let Some((container, exit_code)) = self.failed_initializer(pod) {
+            return self.fail_initialization(pod, container, exit_code);
+        }
         if let Some(dead) = self.input.observed.sandboxes.first() {
             return Some(Operation::RemoveSandbox {
                 sandbox_id: dead.id.clone(),
@@ -482,6 +486,23 @@ impl<'a> Machine<'a> {
         let Run::Running(info) = run else { return false };
         let verdict = self.input.observed.probes.get(&info.id);
         container.startup_probe.is_none() || verdict.is_some_and(|verdict| verdict.started)
+    }
+
+    /// Returns an init container that has failed and must not run again, with its exit code.
+    fn failed_initializer<'p>(&self, pod: &'p Pod) -> Option<(&'p Container, i32)> {
+        let spec = spec_of(pod);
+        let policy = RestartPolicy::parse(&spec.restart_policy);
+        let mut initializers = spec.init_containers.iter().filter(|container| !is_sidecar(container));
+        initializers.find_map(|container| {
+            let entry = self.journal.containers.get(&container.name)?;
+            let Run::Ended(end) = newest_run(Some(entry), &self.input.observed.containers, &container.name) else {
+                return None;
+            };
+            let exit_code = exit_code_of_init(end);
+            let has_failed = end.attempt >= entry.floor && exit_code != 0;
+            let rests = self.after_run(container, policy, (end.attempt, exit_code)) == AfterEnd::Rest;
+            (has_failed && rests).then_some((container, exit_code))
+        })
     }
 
     fn fail_initialization(&mut self, pod: &Pod, container: &Container, exit_code: i32) -> Option<Operation> {
