@@ -31,9 +31,13 @@ pub fn normalise(name: &str) -> Result<String, ImageError> {
     }
 }
 
-/// Returns the full name under which the runtime stores an image. The default registry has several spellings.
+/// Returns the full name under which the runtime stores an image. The default registry has several spellings, and a
+/// digest replaces the tag.
 pub(crate) fn runtime_name(image: &str) -> Result<String, ImageError> {
-    let name = normalise(image)?;
+    let mut name = normalise(image)?;
+    if let Some((_, digest)) = name.split_once('@') {
+        name = format!("{}@{digest}", repository_of(&name));
+    }
     Ok(match name.split_once('/') {
         Some(("docker.io" | "index.docker.io", path)) if path.contains('/') => format!("docker.io/{path}"),
         Some(("docker.io" | "index.docker.io", path)) => format!("docker.io/library/{path}"),
@@ -108,5 +112,13 @@ mod tests {
     fn latest_is_recognised() {
         assert!(is_latest("hello") && is_latest("a.b:5000/hello:latest") && is_latest("a.b:5000/hello"));
         assert!(!is_latest("hello:1") && !is_latest("a/b@sha256:00"));
+    }
+
+    #[test]
+    fn a_runtime_stores_a_pinned_image_without_its_tag() {
+        assert_eq!(
+            runtime_name("a.b:5000/web:1@sha256:1f").unwrap(),
+            "a.b:5000/web@sha256:1f"
+        );
     }
 }

@@ -9,7 +9,7 @@ use crate::plugins::devices::DeviceError;
 use crate::pod::hosts;
 use crate::pod::machine::{grace_seconds, is_sidecar};
 use crate::pod::spec::spec_of;
-use crate::runtime::{ContainerConfig, ImageUser, SandboxConfig, Security, SecurityProfile};
+use crate::runtime::{ContainerConfig, ImageInfo, ImageUser, RuntimeError, SandboxConfig, Security, SecurityProfile};
 use crate::volume;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -152,10 +152,10 @@ impl OperationContext {
             let message = format!("image {:?} is missing", container.image);
             return Err(failure(IMAGE_INSPECT_ERROR, message));
         };
-        container.image_id = Some(image.id);
         Self::check_user(order, container, &image.user)?;
-        self.name_user(&mut container.security, image.user);
-        Ok(())
+        let named = self.name_user(&mut container.security, &image).await;
+        container.image_id = Some(image.id);
+        named.map_err(of_runtime(IMAGE_INSPECT_ERROR))
     }
 
     /// Refuses a container that must not run as root but would. If the pod sets no user, the image does.
@@ -179,16 +179,24 @@ impl OperationContext {
 
     /// Names the image's user for a container that sets none. Runtimes refuse a group without a user, and containerd 1.6.20
     /// would give the container root's supplementary groups.
-    fn name_user(&self, security: &mut Security, of_image: ImageUser) {
+    async fn name_user(&self, security: &mut Security, image: &ImageInfo) -> Result<(), RuntimeError> {
         if security.run_as_user.is_some() || !self.node.isolates_files() {
-            return;
+            return Ok(());
         }
-        match of_image {
+        match image.user {
             ImageUser::Id(id) if security.run_as_group.is_some() => security.run_as_user = Some(id),
-            ImageUser::Name(name) => security.run_as_user_name = name,
-            // An id alone would replace the group of an image with `USER 7:8`.
-            ImageUser::Id(_) => {}
+            ImageUser::Name(ref name) => security.run_as_user_name.clone_from(name),
+            ImageUser::Id(0) => {}
+            // An id alone would replace the group of an image with `USER 7:8`. Only the runtime can resolve a group's name.
+            ImageUser::Id(id) => {
+                let user = self.runtime.image_details(&image.id).await?.user;
+                let group = user.split_once(':').map(|(_, group)| group.parse::<i64>());
+                if let Ok(group) = group.transpose() {
+                    (security.run_as_user, security.run_as_group) = (Some(id), group);
+                }
+            }
         }
+        Ok(())
     }
 
     /// Warns that profiles are not applied to plain processes. Most pods ask for the runtime's default profile, so they

@@ -36,8 +36,8 @@ impl OperationContext {
         };
         let refused = |message: String| failure("CreateContainerConfigError", message);
         let image = config.image_id.as_deref().unwrap_or(&config.image);
-        let image_bytes = self.runtime.image_words_bytes(image).await;
-        let image_bytes = image_bytes.map_err(of_runtime(IMAGE_INSPECT_ERROR))?;
+        let details = self.runtime.image_details(image).await;
+        let image_bytes = details.map_err(of_runtime(IMAGE_INSPECT_ERROR))?.words_bytes;
         let variables = StartVariables {
             services: self.service_variables(pod, &order.identity.namespace).await,
             files: self.read_files(order, selectors(container)).await.map_err(refused)?,

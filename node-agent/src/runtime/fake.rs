@@ -4,8 +4,9 @@
 //! of the `hello` program: `exit N` ends at once with code N, everything else runs until it is stopped.
 
 use super::{
-    ContainerConfig, ContainerInfo, ContainerState, ExecOutcome, ImageInfo, ImageUser, Inventory, Resources, Runtime,
-    RuntimeError, RuntimeVersion, SandboxConfig, SandboxInfo, SandboxState, StreamEnds, StreamRun, StreamTo,
+    ContainerConfig, ContainerInfo, ContainerState, ExecOutcome, ImageDetails, ImageInfo, ImageUser, Inventory,
+    Resources, Runtime, RuntimeError, RuntimeVersion, SandboxConfig, SandboxInfo, SandboxState, StreamEnds, StreamRun,
+    StreamTo,
     stream::{self, Frame},
 };
 use crate::image::RegistryCredentials;
@@ -261,8 +262,12 @@ impl Runtime for FakeRuntime {
         })
     }
 
-    async fn image_words_bytes(&self, _image: &str) -> Result<usize, RuntimeError> {
-        Ok(self.healthy()?.image_words_bytes)
+    async fn image_details(&self, _image: &str) -> Result<ImageDetails, RuntimeError> {
+        let state = self.healthy()?;
+        Ok(ImageDetails {
+            words_bytes: state.image_words_bytes,
+            user: state.user.clone(),
+        })
     }
 
     async fn import_image(&self, archive: &Path) -> Result<Vec<String>, RuntimeError> {

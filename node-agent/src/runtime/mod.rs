@@ -391,6 +391,15 @@ impl DiskUse {
     }
 }
 
+/// Parts of an image's configuration that a list of images lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ImageDetails {
+    /// Size of its own variables and command as JSON, in bytes.
+    pub words_bytes: usize,
+    /// `user[:group]`; empty if it is unset or unknown.
+    pub user: String,
+}
+
 /// Default user of an image's containers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImageUser {
@@ -570,9 +579,9 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Finds an image by name.
     async fn image(&self, image: &str) -> Result<Option<ImageInfo>, RuntimeError>;
-    /// Returns the size of an image's own variables and command in bytes, if the runtime copies them outside the limits of a pod.
-    async fn image_words_bytes(&self, _image: &str) -> Result<usize, RuntimeError> {
-        Ok(0)
+    /// Reads an image's configuration. A runtime that runs plain processes need not tell it.
+    async fn image_details(&self, _image: &str) -> Result<ImageDetails, RuntimeError> {
+        Ok(ImageDetails::default())
     }
     /// Pulls an image, with the given credentials if there are any.
     async fn pull_image(&self, image: &str, credentials: Option<&RegistryCredentials>) -> Result<(), RuntimeError>;

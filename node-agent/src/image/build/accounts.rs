@@ -35,8 +35,11 @@ pub(super) struct Accounts {
 
 /// Returns the fields of the line that begins with `name`.
 fn line_of<'a>(file: &'a str, name: &str) -> Option<Vec<&'a str>> {
-    let lines = file.lines().map(|line| line.split(':').collect::<Vec<_>>());
-    lines.into_iter().find(|fields| fields.first() == Some(&name))
+    lines(file).find(|fields| fields.first() == Some(&name))
+}
+
+fn lines(file: &str) -> impl Iterator<Item = Vec<&str>> {
+    file.lines().map(|line| line.split(':').collect())
 }
 
 fn id_in(fields: &[&str], position: usize) -> Option<u64> {
@@ -74,6 +77,20 @@ impl Accounts {
             },
         };
         Some(Owner { user, group })
+    }
+
+    /// Returns the home directory and the supplementary groups of a user; `None` if it has no account.
+    pub(super) fn home_and_groups(&self, user: u64) -> Option<(&str, Vec<u64>)> {
+        let account = lines(&self.passwd).find(|fields| id_in(fields, 2) == Some(user))?;
+        let has_member = |fields: &Vec<&str>| {
+            fields
+                .get(3)
+                .is_some_and(|names| names.split(',').any(|name| name == account[0]))
+        };
+        let groups = lines(&self.group)
+            .filter(has_member)
+            .filter_map(|fields| id_in(&fields, 2));
+        Some((account.get(5)?, groups.collect()))
     }
 
     /// Adds a system user with a group of the same name.
@@ -135,5 +152,8 @@ mod tests {
         assert_eq!(ids(&accounts, "redis"), Some((999, 999)));
         assert_eq!(ids(&accounts, "postgres:redis"), Some((998, 999)));
         assert!(accounts.add("a b").is_err());
+        accounts.group.push_str("ssl-cert:x:104:redis,www-data\n");
+        assert_eq!(accounts.home_and_groups(33), Some(("/var/www", vec![104])));
+        assert_eq!(accounts.home_and_groups(4711), None);
     }
 }

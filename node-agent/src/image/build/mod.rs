@@ -227,7 +227,12 @@ impl Build {
         output: &Path,
         report: &mut dyn FnMut(&str),
     ) -> Result<BuiltImage, BuildError> {
-        let scratch = tempfile::Builder::new().prefix("trireme-build.").tempdir();
+        // Unpacked images have set-user-ID programs, which other users must not reach.
+        let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+        let scratch = tempfile::Builder::new()
+            .prefix("trireme-build.")
+            .permissions(private)
+            .tempdir();
         let scratch = scratch.map_err(ImageError::io("create a directory in", &std::env::temp_dir()))?;
         let mut builder = Builder::new(self, archives, scratch.path());
         if self.file.is_empty() {

@@ -3,7 +3,7 @@
 //! The programs of a base image are not trusted, so runc runs each command in a container. It uses the machine's network. This needs
 //! root.
 
-use super::accounts::Owner;
+use super::accounts::{Accounts, Owner};
 use super::problem::{Problem, problem};
 use super::stage::{Files, Stage};
 use super::tree::Entry;
@@ -179,16 +179,19 @@ impl Root {
         scratch: &Path,
         (command, variables): (&[String], &BTreeMap<String, String>),
     ) -> Result<(), Problem> {
+        let accounts = Accounts::read(stage)?;
         let owner = match stage.settings.user.as_deref() {
             None | Some("") => Owner::default(),
             // Names were replaced by numbers, but for those of the base image.
-            Some(user) => super::accounts::Accounts::read(stage)?.find(user).ok_or_else(|| {
+            Some(user) => accounts.find(user).ok_or_else(|| {
                 problem(format!(
                     "user {user:?} is not in /etc/passwd of the image; set another one with USER"
                 ))
             })?,
         };
-        let home = if owner.user == 0 { "/root" } else { "/" };
+        let without_account = (if owner.user == 0 { "/root" } else { "/" }, Vec::new());
+        let (home, groups) = accounts.home_and_groups(owner.user).unwrap_or(without_account);
+        let user = json!({"uid": owner.user, "gid": owner.group, "additionalGids": groups});
         let variables = variables.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let env: BTreeMap<&str, &str> = [("HOME", home)]
             .into_iter()
@@ -196,7 +199,7 @@ impl Root {
             .chain(stage.env())
             .collect();
         let bundle = tempfile::Builder::new().prefix("trireme-run.").tempdir_in(scratch)?;
-        let specification = self.specification(&stage.absolute(""), owner, command, &env);
+        let specification = self.specification(&stage.absolute(""), &user, command, &env);
         std::fs::write(bundle.path().join("config.json"), serde_json::to_vec(&specification)?)?;
         let status = run_bundle(bundle.path())
             .map_err(|error| problem(format!("RUN needs runc and the program unshare of util-linux: {error}")))?;
@@ -213,7 +216,7 @@ impl Root {
     }
 
     /// Describes the container of a command, as the OCI runtime specification has it.
-    fn specification(&self, directory: &Path, owner: Owner, command: &[String], env: &BTreeMap<&str, &str>) -> Value {
+    fn specification(&self, directory: &Path, user: &Value, command: &[String], env: &BTreeMap<&str, &str>) -> Value {
         let mut mounts = vec![
             json!({"destination": "/proc", "type": "proc", "source": "proc", "options": ["nosuid", "noexec", "nodev"]}),
             json!({"destination": "/dev", "type": "tmpfs", "source": "tmpfs", "options": ["nosuid", "mode=755"]}),
@@ -235,7 +238,7 @@ impl Root {
                 "args": command,
                 "env": env,
                 "cwd": directory,
-                "user": {"uid": owner.user, "gid": owner.group},
+                "user": user,
                 "capabilities": {"bounding": CAPABILITIES, "effective": CAPABILITIES, "permitted": CAPABILITIES},
             },
             "linux": {

@@ -1,12 +1,13 @@
 //! Executes the statements of a Containerfile.
 
+use super::accounts::{Accounts, Owner};
 use super::containerfile::{Base, Command, Copy, Instruction, Statement, Variables};
 use super::problem::{Problem, problem};
 use super::program::{self, Program};
 use super::run::Root;
 use super::sources::{Source, Sources, unreadable};
 use super::stage::{Files, Mark, Stage};
-use super::{Build, accounts::Owner, debian, pattern::Ignored, tree::Entry};
+use super::{Build, debian, pattern::Ignored, tree::Entry};
 use crate::image::layer::FileAttributes;
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
@@ -134,7 +135,11 @@ impl<'a> Builder<'a> {
                 let stage = self.stage()?;
                 let directory = stage.absolute(&directory);
                 stage.settings.working_dir = Some(directory.display().to_string());
-                let attributes = FileAttributes::of_root(DIRECTORY_MODE);
+                // As with BuildKit, a new directory belongs to the present user.
+                let name = stage.settings.user.clone().unwrap_or_default();
+                let Owner { user, group } = Accounts::read(stage)?.find(&name).unwrap_or_default();
+                let mode = DIRECTORY_MODE;
+                let attributes = FileAttributes { mode, user, group };
                 stage.add_layer(scratch, &text, |files| files.directory(&directory, attributes))?;
             }
             Instruction::Ignored(reason) => report(&format!("warning: {} has no effect: {reason}", statement.keyword)),

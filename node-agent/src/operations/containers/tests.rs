@@ -524,11 +524,13 @@ async fn an_image_is_pulled_as_the_users_of_the_pull_secrets() {
 #[tokio::test]
 async fn a_container_without_a_user_gets_that_of_the_image() {
     for (user, group, expected) in [
-        ("", Some(5), (Some(0), "")),
-        ("7:8", Some(5), (Some(7), "")),
-        ("7:8", None, (None, "")),
-        ("redis", Some(5), (None, "redis")),
-        ("redis", None, (None, "redis")),
+        ("", Some(5), (Some(0), Some(5), "")),
+        ("7:8", Some(5), (Some(7), Some(5), "")),
+        ("7:8", None, (Some(7), Some(8), "")),
+        ("7", None, (Some(7), None, "")),
+        ("7:staff", None, (None, None, "")),
+        ("redis", Some(5), (None, Some(5), "redis")),
+        ("redis", None, (None, None, "redis")),
     ] {
         let bench = bench(None, None);
         bench.runtime.set_image_user(user);
@@ -540,7 +542,10 @@ async fn a_container_without_a_user_gets_that_of_the_image() {
         bench.context.resolve_image(&bench.order, &mut container).await.unwrap();
         assert_eq!(container.image_id.as_deref(), Some("id-of-shop/web:1"));
         let security = container.security;
-        assert_eq!((security.run_as_user, &*security.run_as_user_name), expected);
+        assert_eq!(
+            (security.run_as_user, security.run_as_group, &*security.run_as_user_name),
+            expected
+        );
     }
 }
 

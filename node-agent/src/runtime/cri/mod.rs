@@ -723,13 +723,13 @@ impl Runtime for CriRuntime {
         Ok(answer.image.map(image_info))
     }
 
-    async fn image_words_bytes(&self, image: &str) -> Result<usize, RuntimeError> {
+    async fn image_details(&self, image: &str) -> Result<super::ImageDetails, RuntimeError> {
         let request = cri::ImageStatusRequest {
             image: Some(messages::image_spec(image)),
             verbose: true,
         };
         let answer = call("looking up an image", self.images.clone().image_status(request)).await?;
-        Ok(pulled::words_bytes(&answer))
+        Ok(pulled::details(&answer))
     }
 
     async fn images(&self) -> Result<Vec<ImageInfo>, RuntimeError> {
@@ -746,7 +746,7 @@ impl Runtime for CriRuntime {
     }
 
     async fn export_image(&self, image: &str, archive: &Path) -> Result<(), RuntimeError> {
-        let name = crate::image::normalise(image)?;
+        let name = crate::image::runtime_name(image)?;
         let arguments = ["images", "export"].map(OsStr::new);
         let arguments = [&arguments[..], &[archive.as_os_str(), OsStr::new(&name)]].concat();
         self.containerd_tool("exporting an image", &arguments).await

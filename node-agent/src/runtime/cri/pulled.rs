@@ -3,7 +3,7 @@
 //! The runtime keeps each configuration in memory, outside the limits of pods. Its list of images contains their users, so a few long
 //! ones would break the list, and with it the removal of unused images.
 
-use super::super::{RuntimeError, json_bytes};
+use super::super::{ImageDetails, RuntimeError, json_bytes};
 use super::{call, is_too_large, messages, run_tool};
 use crate::image::repository_of;
 use crate::limits::{IMAGE_CONFIGURATION_MAX_BYTES, IMAGE_USER_MAX_BYTES};
@@ -66,13 +66,17 @@ fn missing_digest(image: &cri::Image, name: &str) -> Option<String> {
     (!digests.any(|digest| repository_of(digest) == repository)).then(|| format!("{repository}@{}", image.id))
 }
 
-/// Returns the size of the variables and the command in the verbose status of an image, as JSON.
-pub(super) fn words_bytes(status: &cri::ImageStatusResponse) -> usize {
+/// Reads the configuration in the verbose status of an image.
+pub(super) fn details(status: &cri::ImageStatusResponse) -> ImageDetails {
     let info = status.info.get("info").and_then(|text| serde_json::from_str(text).ok());
     let info: serde_json::Value = info.unwrap_or_default();
-    let lists = ["Env", "Entrypoint", "Cmd"].map(|name| info["imageSpec"]["config"][name].as_array());
+    let configuration = &info["imageSpec"]["config"];
+    let lists = ["Env", "Entrypoint", "Cmd"].map(|name| configuration[name].as_array());
     let words = lists.into_iter().flatten().flatten();
-    words.filter_map(serde_json::Value::as_str).map(json_bytes).sum()
+    ImageDetails {
+        words_bytes: words.filter_map(serde_json::Value::as_str).map(json_bytes).sum(),
+        user: configuration["User"].as_str().unwrap_or_default().to_owned(),
+    }
 }
 
 fn is_oversized(status: &cri::ImageStatusResponse) -> bool {
@@ -115,9 +119,9 @@ mod tests {
     #[test]
     fn variables_and_command_count_but_the_history_does_not() {
         let mut status = cri::ImageStatusResponse::default();
-        assert_eq!(words_bytes(&status), 0);
+        assert_eq!(details(&status), ImageDetails::default());
         let info = r#"{"imageSpec":{"config":{"Env":["A=<"],"Cmd":["run"]},"history":[{"comment":"long"}]}}"#;
         status.info.insert("info".to_owned(), info.to_owned());
-        assert_eq!(words_bytes(&status), json_bytes("A=<") + json_bytes("run"));
+        assert_eq!(details(&status).words_bytes, json_bytes("A=<") + json_bytes("run"));
     }
 }
