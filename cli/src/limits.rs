@@ -135,6 +135,12 @@ pub(crate) const IMAGE_UPLOADS_MAX: usize = 4;
 /// Maximum number of nodes that list their images at the same time.
 pub(crate) const IMAGE_LISTS_MAX: usize = 16;
 
+/// Timeout for one node's list of images.
+pub(crate) const IMAGE_LIST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Maximum size of one node's list of images, in bytes.
+pub(crate) const IMAGE_LIST_MAX_BYTES: usize = 16 << 20;
+
 /// Polling period of `up` and `down` for conditions without notification.
 pub(crate) const LOCAL_POLL: Duration = Duration::from_millis(25);
 

@@ -46,6 +46,7 @@ mod reload;
 mod resolve;
 mod resources;
 mod rollout;
+mod scratch;
 mod screen;
 mod selected;
 mod served;

@@ -64,8 +64,10 @@ pub(crate) async fn run(args: DiffArgs, session: &Session) -> Result<()> {
     args.prune.select(&mut documents)?;
     let applier = Applier::new(session, WriteArgs::server_dry_run(args.field_manager.clone())).await?;
     args.prune.check_kinds(&applier.discovery)?;
-    let folder = |prefix: &str| tempfile::Builder::new().prefix(prefix).tempdir();
-    let (live, merged) = (folder("LIVE-")?, folder("MERGED-")?);
+    let (live, merged) = (
+        crate::scratch::directory("LIVE-")?,
+        crate::scratch::directory("MERGED-")?,
+    );
     let (live, merged) = (live.path(), merged.path());
     let hides = |object: &Object| object.kind() == "Secret" && !args.show_secrets;
     let mut all = Vec::new();

@@ -4,8 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -34,10 +32,7 @@ struct Source {
 impl Gameday<'_> {
     pub(super) async fn restore(&self) -> Result<Finding> {
         // It gets all data of the cluster.
-        let scratch = tempfile::Builder::new()
-            .prefix("trireme-gameday.")
-            .permissions(Permissions::from_mode(0o700))
-            .tempdir()?;
+        let scratch = crate::scratch::directory("trireme-gameday.")?;
         let source = match self.last_backup().await? {
             Some(source) => source,
             None => self.download(scratch.path().join("backup")).await?,

@@ -23,7 +23,8 @@ use crate::session::{ConnectArgs, Session};
 with the shared libraries that it needs.
 
 A Containerfile (or Dockerfile) can use FROM, COPY, RUN, ENV, ARG, LABEL, ENTRYPOINT, CMD, WORKDIR, USER, EXPOSE, VOLUME
-and STOPSIGNAL. RUN needs root and runc. FROM takes an image, an archive (*.tar) in the folder, `scratch`, or packages of this
+and STOPSIGNAL. RUN needs root and runc, and uses this machine's network, also 127.0.0.1.
+FROM takes an image, an archive (*.tar) in the folder, `scratch`, or packages of this
 machine's Debian or Ubuntu sources:
 
   FROM debian-packages redis-server
@@ -80,18 +81,15 @@ pub(super) async fn run(args: BuildArgs, connect: &ConnectArgs) -> Result<()> {
     } else {
         None
     };
-    let nodes = match &session {
+    let nodes = match session.as_ref().filter(|_| args.output.is_none()) {
         Some(session) => ready_nodes(session, &args.nodes).await?,
         None => Vec::new(),
     };
-    let scratch = tempfile::Builder::new().prefix("trireme-image.").tempdir()?;
+    let scratch = crate::scratch::directory("trireme-image.")?;
     let mut archives = BTreeMap::new();
     if let Some(session) = &session {
-        let sources = match &args.base_node {
-            Some(node) => ready_nodes(session, std::slice::from_ref(node)).await?,
-            None => nodes.clone(),
-        };
         for name in bases {
+            let sources = ready_nodes(session, args.base_node.as_slice()).await?;
             let archive = scratch.path().join(format!("base-{}.tar", archives.len()));
             let fetched = base::fetch(session, &sources, &name, &archive).await;
             fetched.with_context(|| format!("image {name}"))?;

@@ -72,6 +72,10 @@ async fn images(stream: &mut PodStream, node: &str) -> Result<Vec<NodeImage>> {
     let mut encoded = Vec::new();
     finish(stream, node, async |data| {
         encoded.extend_from_slice(data);
+        anyhow::ensure!(
+            encoded.len() <= limits::IMAGE_LIST_MAX_BYTES,
+            "node {node} sends a list of images without end"
+        );
         Ok(())
     })
     .await?;
@@ -81,7 +85,8 @@ async fn images(stream: &mut PodStream, node: &str) -> Result<Vec<NodeImage>> {
 /// Lists the images of a node.
 pub(super) async fn list(session: &Session, node: &str) -> Result<Vec<NodeImage>> {
     let mut stream = start(session, node, ImageOperation::List, "").await?;
-    images(&mut stream, node).await
+    let listed = tokio::time::timeout(limits::IMAGE_LIST_TIMEOUT, images(&mut stream, node)).await;
+    listed.with_context(|| format!("node {node} does not list its images; name the others with --node"))?
 }
 
 /// Removes an image from a node.

@@ -14,9 +14,10 @@ use crate::outcomes::Outcomes;
 use crate::output::say;
 use crate::resolve::{Discovery, api_version};
 
-/// Types that others need when they are created.
-const FIRST: [&str; 5] = [
+/// Types that others need when they are created, or that protect them.
+const FIRST: [&str; 6] = [
     "configmaps",
+    "networkpolicies",
     "persistentvolumeclaims",
     "roles",
     "secrets",

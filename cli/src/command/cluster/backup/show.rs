@@ -49,7 +49,7 @@ struct Wanted {
 /// `namespace` is empty if none was given.
 pub(super) async fn run(args: ShowArgs, namespace: &str) -> Result<()> {
     let (from, keys) = (args.source.selection()?, args.source.keys()?);
-    let scratch = private_directory().context("cannot create a temporary directory; set TMPDIR")?;
+    let scratch = crate::scratch::directory("trireme-").context("cannot create a temporary directory; set TMPDIR")?;
     let opened = read_backup(&from, keys.as_ref(), scratch.path()).await;
     show_step("");
     let (backup, point) = opened.map_err(explain)?;
@@ -84,12 +84,6 @@ pub(super) async fn run(args: ShowArgs, namespace: &str) -> Result<()> {
     };
     let message = format!("{} of the objects cannot be read and are left out", unreadable.len());
     Err(Failure::new(Exit::Other, message).help(help).into())
-}
-
-fn private_directory() -> std::io::Result<tempfile::TempDir> {
-    use std::os::unix::fs::PermissionsExt;
-    let mode = std::fs::Permissions::from_mode(0o700);
-    tempfile::Builder::new().prefix("trireme-").permissions(mode).tempdir()
 }
 
 fn wanted(kinds: Vec<&'static KindInfo>, words: &[String], namespace: &str) -> Result<Vec<Wanted>, Failure> {
