@@ -1684,6 +1684,8 @@ fn a_debug_container_is_started_in_an_existing_pod_and_never_again() {
         (Some("c4"), true)
     );
     world.settle();
+    // A container with standard input is shown a moment after its start.
+    world.pass(1);
     let states = || -> Vec<ContainerStatus> { world.status().ephemeral_container_statuses };
     assert!(states()[0].state.as_ref().unwrap().running.is_some() && !states()[0].ready);
     let waiting = states()[1].state.clone().unwrap().waiting.unwrap();

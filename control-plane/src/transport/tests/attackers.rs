@@ -689,7 +689,8 @@ async fn the_watches_of_a_stolen_node_end_before_the_next_periodic_check() {
     let answer = stolen.send(&server, watch, &json!({})).await;
     assert_eq!(answer.status(), 200);
     let admin = Caller::certified(Profile::admin());
-    let node = json!({"metadata": {"name": "n7", "annotations": {INSTALLATION: "stolen"}}});
+    let (_, mut node) = admin.ask(&server, "GET /api/v1/nodes/n7", &json!({})).await;
+    node["metadata"]["annotations"][INSTALLATION] = json!("stolen");
     assert_eq!(admin.ask(&server, "PUT /api/v1/nodes/n7", &node).await.0, 200);
     assert!(PATIENCE < crate::limits::CREDENTIALS_CHECK_PERIOD);
     let rest = tokio::time::timeout(PATIENCE, answer.into_body().collect()).await;
