@@ -205,7 +205,9 @@ class Site:
 
     def purge(self, machine):
         machine.run("dpkg --purge trireme")
-        left = machine.run("pgrep --runstates D,R,S trireme; find /var/lib/trireme* /etc/trireme /usr/bin/trireme -type f 2>/dev/null; true")
+        # An uninstall keeps the backups, which each server takes while it leads.
+        files = "find /var/lib/trireme* /etc/trireme /usr/bin/trireme -type f -not -path '/var/lib/trireme/backups/*' 2>/dev/null"
+        left = machine.run(f"pgrep --runstates D,R,S trireme; {files}; true")
         require(not left, f"{machine.name} still has:\n{left}")
 
     def check(self):
