@@ -9,7 +9,7 @@ use crate::plugins::devices::DeviceError;
 use crate::pod::hosts;
 use crate::pod::machine::{grace_seconds, is_sidecar};
 use crate::pod::spec::spec_of;
-use crate::runtime::{ContainerConfig, ImageInfo, ImageUser, RuntimeError, SandboxConfig, Security, SecurityProfile};
+use crate::runtime::{ContainerConfig, ImageDetails, ImageUser, SandboxConfig, Security, SecurityProfile};
 use crate::volume;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -70,10 +70,10 @@ impl OperationContext {
         let (name, attempt) = (container.name.clone(), container.attempt);
         let resolved = async {
             self.await_policies(order).await?;
-            self.resolve_image(order, &mut container).await?;
+            let image = self.resolve_image(order, &mut container).await?;
             self.tell_missing_isolation(order, &container);
             self.tell_missing_labels(order, &name);
-            self.resolve_variables(order, &mut container).await?;
+            self.resolve_variables(order, image.words_bytes, &mut container).await?;
             self.resolve_sub_paths(order, container).await
         };
         let mut container = match resolved.await {
@@ -145,17 +145,23 @@ impl OperationContext {
         standing.map_err(|error| failure("NetworkPolicyNotReady", error.to_string()))
     }
 
-    /// Binds a container to the image that has the name now, and checks that image's user.
-    async fn resolve_image(&self, order: &Order, container: &mut ContainerConfig) -> Result<(), OrderFailure> {
+    /// Binds a container to the image that has the name now, and checks that image's user. Returns the image's details.
+    async fn resolve_image(
+        &self,
+        order: &Order,
+        container: &mut ContainerConfig,
+    ) -> Result<ImageDetails, OrderFailure> {
         let image = self.runtime.image(&container.image).await;
         let Some(image) = image.map_err(of_runtime(IMAGE_INSPECT_ERROR))? else {
             let message = format!("image {:?} is missing", container.image);
             return Err(failure(IMAGE_INSPECT_ERROR, message));
         };
         Self::check_user(order, container, &image.user)?;
-        let named = self.name_user(&mut container.security, &image).await;
+        let details = self.runtime.image_details(&image.id).await;
+        let details = details.map_err(of_runtime(IMAGE_INSPECT_ERROR))?;
+        self.name_user(&mut container.security, image.user, &details);
         container.image_id = Some(image.id);
-        named.map_err(of_runtime(IMAGE_INSPECT_ERROR))
+        Ok(details)
     }
 
     /// Refuses a container that must not run as root but would. If the pod sets no user, the image does.
@@ -179,24 +185,22 @@ impl OperationContext {
 
     /// Names the image's user for a container that sets none. Runtimes refuse a group without a user, and containerd 1.6.20
     /// would give the container root's supplementary groups.
-    async fn name_user(&self, security: &mut Security, image: &ImageInfo) -> Result<(), RuntimeError> {
+    fn name_user(&self, security: &mut Security, of_image: ImageUser, details: &ImageDetails) {
         if security.run_as_user.is_some() || !self.node.isolates_files() {
-            return Ok(());
+            return;
         }
-        match image.user {
+        match of_image {
             ImageUser::Id(id) if security.run_as_group.is_some() => security.run_as_user = Some(id),
-            ImageUser::Name(ref name) => security.run_as_user_name.clone_from(name),
+            ImageUser::Name(name) => security.run_as_user_name = name,
             ImageUser::Id(0) => {}
             // An id alone would replace the group of an image with `USER 7:8`. Only the runtime can resolve a group's name.
             ImageUser::Id(id) => {
-                let user = self.runtime.image_details(&image.id).await?.user;
-                let group = user.split_once(':').map(|(_, group)| group.parse::<i64>());
+                let group = details.user.split_once(':').map(|(_, group)| group.parse::<i64>());
                 if let Ok(group) = group.transpose() {
                     (security.run_as_user, security.run_as_group) = (Some(id), group);
                 }
             }
         }
-        Ok(())
     }
 
     /// Warns that profiles are not applied to plain processes. Most pods ask for the runtime's default profile, so they

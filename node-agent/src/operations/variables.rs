@@ -1,6 +1,6 @@
 //! Resolves the variables of a container that starts: also those of services, and those that init containers have written to files.
 
-use super::{IMAGE_INSPECT_ERROR, OperationContext, Order, OrderFailure, failure, of_runtime};
+use super::{OperationContext, Order, OrderFailure, failure};
 use crate::limits;
 use crate::paths::{join_component, open_shared};
 use crate::pod::env::{Budget, ConfigProblem, Context, StartVariables};
@@ -23,10 +23,12 @@ fn selectors(container: &Container) -> Vec<FileKeySelector> {
 }
 
 impl OperationContext {
-    /// Gives the container its final environment, command line and subPaths.
+    /// Gives the container its final environment, command line and subPaths. `image_bytes` is the size of the image's own
+    /// variables and command.
     pub(super) async fn resolve_variables(
         &self,
         order: &Order,
+        image_bytes: usize,
         config: &mut ContainerConfig,
     ) -> Result<(), OrderFailure> {
         let Some(pod) = &order.pod else { return Ok(()) };
@@ -35,9 +37,6 @@ impl OperationContext {
             return Ok(());
         };
         let refused = |message: String| failure("CreateContainerConfigError", message);
-        let image = config.image_id.as_deref().unwrap_or(&config.image);
-        let details = self.runtime.image_details(image).await;
-        let image_bytes = details.map_err(of_runtime(IMAGE_INSPECT_ERROR))?.words_bytes;
         let variables = StartVariables {
             services: self.service_variables(pod, &order.identity.namespace).await,
             files: self.read_files(order, selectors(container)).await.map_err(refused)?,
@@ -75,7 +74,6 @@ impl OperationContext {
     }
 }
 
-/// `image_bytes` is the size of the image's own variables and command.
 fn apply(
     context: &Context<'_>,
     container: &Container,

@@ -87,9 +87,9 @@ pub(super) async fn run(args: BuildArgs, connect: &ConnectArgs) -> Result<()> {
     };
     let scratch = crate::scratch::directory("trireme-image.")?;
     let mut archives = BTreeMap::new();
-    if let Some(session) = &session {
+    if let Some(session) = session.as_ref().filter(|_| !bases.is_empty()) {
+        let sources = ready_nodes(session, args.base_node.as_slice()).await?;
         for name in bases {
-            let sources = ready_nodes(session, args.base_node.as_slice()).await?;
             let archive = scratch.path().join(format!("base-{}.tar", archives.len()));
             let fetched = base::fetch(session, &sources, &name, &archive).await;
             fetched.with_context(|| format!("image {name}"))?;

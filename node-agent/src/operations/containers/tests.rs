@@ -366,7 +366,7 @@ async fn command_lines_and_sub_paths_can_name_variables_of_services_and_files() 
         }],
         ..ContainerConfig::default()
     };
-    let resolved = bench.context.resolve_variables(&bench.order, &mut config).await;
+    let resolved = bench.context.resolve_variables(&bench.order, 0, &mut config).await;
     assert_eq!(resolved, Ok(()));
     assert_eq!(config.args, ["--at=10.96.0.20"]);
     assert_eq!(config.mounts[0].sub_path, Path::new("today/10.96.0.20"));
