@@ -298,10 +298,17 @@ fn a_pod_that_is_resized_needs_the_larger_amount() {
             observed_generation: pod.metadata.as_ref().unwrap().generation,
             ..PodStatus::default()
         });
-        let case = format!("{asks} {has} {reason}");
-        assert_eq!(PodRequest::of(&pod).resources.milli_cpu, expected, "{case}");
-        let charged = usage_of(&pod).amounts["requests.cpu"];
-        assert_eq!(charged.milli_value(), expected, "{case}");
+        let mut whole = pod.clone();
+        let (spec, status) = (whole.spec.as_mut().unwrap(), whole.status.as_mut().unwrap());
+        spec.resources = spec.containers[0].resources.take();
+        let reported = status.container_statuses.remove(0);
+        (status.allocated_resources, status.resources) = (reported.allocated_resources, reported.resources);
+        for (level, pod) in [("container", pod), ("pod", whole)] {
+            let case = format!("{level} {asks} {has} {reason}");
+            assert_eq!(PodRequest::of(&pod).resources.milli_cpu, expected, "{case}");
+            let charged = usage_of(&pod).amounts["requests.cpu"];
+            assert_eq!(charged.milli_value(), expected, "{case}");
+        }
     }
 }
 

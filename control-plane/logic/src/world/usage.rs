@@ -131,7 +131,7 @@ impl HostPort {
 }
 
 impl PodRequest {
-    /// Computes the needs of a pod. While it is resized, each container needs the larger of what it asks for and what it has.
+    /// Computes the needs of a pod. While it is resized, it and each container need the larger of what they ask for and have.
     pub fn of(pod: &Pod) -> Self {
         let spec = pods::spec(pod);
         let container_request = |container: &Container| resized_request(pod, container);
@@ -161,7 +161,13 @@ impl PodRequest {
         let mut resources = running.max(&largest_step);
         if let Some(requirements) = &spec.resources {
             // Requests of the whole pod replace the sums of its containers.
-            let whole = requested(requirements);
+            let status = pods::status(pod);
+            let whole = while_resized(
+                pod,
+                requested(requirements),
+                &status.allocated_resources,
+                status.resources.as_ref(),
+            );
             if whole.milli_cpu > 0 {
                 (resources.milli_cpu, bare_cpu) = (whole.milli_cpu, 0);
             }
@@ -274,6 +280,8 @@ pub(crate) fn need_the_same(old: &Pod, new: &Pod) -> bool {
     let (before, after) = (pods::status(old), pods::status(new));
     let are_same = is_same(&before.container_statuses, &after.container_statuses)
         && is_same(&before.init_container_statuses, &after.init_container_statuses)
+        && before.allocated_resources == after.allocated_resources
+        && before.resources == after.resources
         && pods::is_resize_infeasible(old) == pods::is_resize_infeasible(new);
     are_same || PodRequest::of(old) == PodRequest::of(new)
 }
@@ -284,12 +292,21 @@ fn resized_request(pod: &Pod, container: &Container) -> Resources {
     let Some(status) = pods::container_status(pod, &container.name) else {
         return asked;
     };
-    let mut has = Resources::from_list(&status.allocated_resources);
-    if let Some(resources) = &status.resources {
+    while_resized(pod, asked, &status.allocated_resources, status.resources.as_ref())
+}
+
+fn while_resized(
+    pod: &Pod,
+    asked: Resources,
+    granted: &BTreeMap<String, Quantity>,
+    present: Option<&ResourceRequirements>,
+) -> Resources {
+    let mut has = Resources::from_list(granted);
+    if let Some(resources) = present {
         has = has.max(&Resources::from_list(&resources.requests));
     }
     // A request that can never be granted does not count. A node that grants nothing reports nothing.
-    if pods::is_resize_infeasible(pod) && !status.allocated_resources.is_empty() {
+    if pods::is_resize_infeasible(pod) && !granted.is_empty() {
         return has;
     }
     asked.max(&has)

@@ -30,11 +30,11 @@ type List = fn(&ResourceRequirements) -> &BTreeMap<String, Quantity>;
 
 /// Computes the totals that a pod asks for.
 pub fn pod_totals(pod: &Pod) -> PodTotals {
-    totals(pod, amounts_of)
+    totals(pod, |_, asked, list| amounts_of(asked, list))
 }
 
-/// Computes the totals that count for quotas. While a pod is resized, each container counts with the larger of what it asks for and what
-/// it has.
+/// Computes the totals that count for quotas. While a pod is resized, it and each container count with the larger of what they ask for
+/// and what they have.
 pub fn charged_totals(pod: &Pod) -> PodTotals {
     let status = pods::status(pod);
     // The node's refusal holds only for the spec that it has seen. A later resize can be feasible.
@@ -43,42 +43,36 @@ pub fn charged_totals(pod: &Pod) -> PodTotals {
     let reported: BTreeMap<&str, &ResourceRequirements> = statuses
         .filter_map(|status| Some((status.name.as_str(), status.resources.as_ref()?)))
         .collect();
-    totals(pod, |container, list| {
-        let mut charged = amounts_of(container, list);
-        let Some(has) = reported.get(container.name.as_str()).copied() else {
-            return charged;
-        };
-        if is_infeasible {
-            charged.clear();
+    totals(pod, |container, asked, list| {
+        let has = container.map_or(status.resources.as_ref(), |name| reported.get(name).copied());
+        let mut charged = amounts_of(has, list);
+        if has.is_none() || !is_infeasible {
+            raise(&mut charged, amounts_of(asked, list));
         }
-        raise(
-            &mut charged,
-            list(has)
-                .iter()
-                .map(|(name, quantity)| (name.clone(), amount(quantity))),
-        );
         charged
     })
 }
 
-fn totals(pod: &Pod, of: impl Fn(&Container, List) -> Amounts) -> PodTotals {
+/// `of` gets the name of a container, or `None` for the pod as a whole, and its requirements in the spec.
+fn totals(pod: &Pod, of: impl Fn(Option<&str>, Option<&ResourceRequirements>, List) -> Amounts) -> PodTotals {
     let Some(spec) = &pod.spec else {
         return PodTotals::default();
     };
-    let mut totals = PodTotals {
-        requests: total(spec, |container| of(container, |resources| &resources.requests)),
-        limits: total(spec, |container| of(container, |resources| &resources.limits)),
+    let sum = |list: List| {
+        let mut sum = total(spec, |container| {
+            of(Some(&container.name), container.resources.as_ref(), list)
+        });
+        // Resources of the pod as a whole replace the sums of its containers.
+        if let Some(own) = &spec.resources {
+            let whole = of(None, Some(own), list).into_iter();
+            sum.extend(whole.filter(|(name, _)| list(own).contains_key(name)));
+        }
+        sum
     };
-    // Resources of the pod as a whole replace the sums of its containers.
-    if let Some(own) = &spec.resources {
-        let amounts = |list: &BTreeMap<String, Quantity>| -> Amounts {
-            list.iter()
-                .map(|(name, quantity)| (name.clone(), amount(quantity)))
-                .collect()
-        };
-        totals.requests.extend(amounts(&own.requests));
-        totals.limits.extend(amounts(&own.limits));
-    }
+    let mut totals = PodTotals {
+        requests: sum(|resources| &resources.requests),
+        limits: sum(|resources| &resources.limits),
+    };
     for (name, quantity) in &spec.overhead {
         *totals.requests.entry(name.clone()).or_default() += amount(quantity);
         // Overhead does not add a limit for a resource that has none.
@@ -91,11 +85,13 @@ fn totals(pod: &Pod, of: impl Fn(&Container, List) -> Amounts) -> PodTotals {
 
 /// Returns the sum of the containers' requests.
 pub fn containers_request(spec: &PodSpec) -> Amounts {
-    total(spec, |container| amounts_of(container, |resources| &resources.requests))
+    total(spec, |container| {
+        amounts_of(container.resources.as_ref(), |resources| &resources.requests)
+    })
 }
 
-fn amounts_of(container: &Container, list: List) -> Amounts {
-    let list = container.resources.iter().flat_map(list);
+fn amounts_of(resources: Option<&ResourceRequirements>, list: List) -> Amounts {
+    let list = resources.into_iter().flat_map(list);
     list.map(|(name, quantity)| (name.clone(), amount(quantity))).collect()
 }
 
