@@ -343,6 +343,11 @@ impl ApiError {
         Self::new(Reason::Expired, message)
     }
 
+    /// A watch or list names a revision before the oldest that it can read.
+    pub(crate) fn too_old(requested: i64, oldest: i64) -> Self {
+        Self::expired(format!("too old resource version: {requested} ({oldest})"))
+    }
+
     /// Offers a token that continues an expired list at the latest revision.
     #[must_use]
     pub fn continued_by(mut self, token: String) -> Self {

@@ -113,12 +113,17 @@ enum Standing<'a> {
     Other,
 }
 
-/// Permissions of nodes beside reading their own `Node`: they record events and show their static pods. The registry decides which.
-static NODE_RULES: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| {
+/// Writes of registered nodes: they record events and show their static pods. The registry decides which.
+static NODE_WRITES: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| {
     vec![
         rule(&["create", "update"], "", &["events"]),
         rule(&["create", "delete"], "", &["pods"]),
-        // Every caller may ask about itself.
+    ]
+});
+
+/// Reviews with which a caller asks about itself.
+static SELF_REVIEWS: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| {
+    vec![
         rule(&["create"], "authentication.k8s.io", &["selfsubjectreviews"]),
         rule(
             &["create"],
@@ -339,7 +344,7 @@ impl Authorizer {
                     resource_names: texts(&[name]),
                     ..rule(&["get"], "", &["nodes", "nodes/status"])
                 };
-                let fixed = NODE_RULES.iter().chain([&*NODE_PATHS]).cloned();
+                let fixed = NODE_WRITES.iter().chain(&*SELF_REVIEWS).chain([&*NODE_PATHS]).cloned();
                 [own].into_iter().chain(fixed).collect()
             }
             Standing::Other => Vec::new(),
@@ -406,19 +411,24 @@ pub(super) fn node_of(user: &UserInfo) -> Option<&str> {
     }
 }
 
-pub(super) fn may_by_standing(user: &UserInfo, access: Access<'_>) -> bool {
+fn may_by_standing(user: &UserInfo, access: Access<'_>) -> bool {
     match standing(user) {
         Standing::Superuser => true,
         Standing::Other => false,
         Standing::Node(name) => {
-            let is_own = access.group.is_empty()
-                && access.resource == "nodes"
-                && matches!(access.subresource, "" | "status")
-                && access.verb == "get"
-                && access.name == name;
-            is_own || NODE_RULES.iter().any(|rule| rbac::allows(rule, access))
+            asks_about_itself(name, access) || NODE_WRITES.iter().any(|rule| rbac::allows(rule, access))
         }
     }
+}
+
+/// Returns true if a node reads its own `Node`, or reviews its own identity or permissions.
+pub(super) fn asks_about_itself(node: &str, access: Access<'_>) -> bool {
+    let is_own = access.group.is_empty()
+        && access.resource == "nodes"
+        && matches!(access.subresource, "" | "status")
+        && access.verb == "get"
+        && access.name == node;
+    is_own || SELF_REVIEWS.iter().any(|rule| rbac::allows(rule, access))
 }
 
 fn may_use_path_by_standing(user: &UserInfo, verb: &str, path: &str) -> bool {

@@ -21,7 +21,7 @@ use trireme_store::{
 
 use super::{
     Authorizer, FieldManager, Identity, NodeName, PermissionEnd, RawRequest, RequestInfo, Role, Subresource, Verb,
-    authorizer::{Priority, may_by_standing},
+    authorizer::{Priority, asks_about_itself},
     credentials::{expired, permission_lost},
     notes::{NODE_METRICS, RequestNotes},
     priority_level_of,
@@ -120,6 +120,16 @@ impl Permit {
             Scope::Request(info) => Some(info),
             Scope::System | Scope::Node => None,
         }
+    }
+
+    /// Returns the request's namespace, unless the caller may do the same in all namespaces.
+    pub(crate) fn only_namespace(&self) -> Option<&str> {
+        let access = self.request_info()?.access(self.selected.name.as_deref());
+        let everywhere = Access {
+            namespace: "",
+            ..access
+        };
+        (!access.namespace.is_empty() && !self.identity.may(everywhere)).then_some(access.namespace)
     }
 
     /// Returns the priority level and flow. `limit` is that of a list, 0 for none.
@@ -361,8 +371,7 @@ fn reason_for(identity: &Identity, info: &RequestInfo, selected: &Selected) -> O
     match node_name_of(identity) {
         Some(NodeName::Taken) => return None,
         // Its join token may be revoked, so it writes no events and no mirror pods.
-        Some(NodeName::Free) if access.group.is_empty() && access.verb != "get" => return None,
-        Some(NodeName::Free) => return may_by_standing(identity.user_info(), access).then(String::new),
+        Some(NodeName::Free) => return asks_about_itself(identity.node_name()?, access).then(String::new),
         Some(NodeName::Own) | None => {}
     }
     identity.authorizer().explain(identity.user_info(), access).or_else(|| {

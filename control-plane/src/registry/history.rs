@@ -58,7 +58,8 @@ impl Registry {
         let mut revision = if start == 0 { latest } else { start };
         let mut deletions: Option<Vec<Revision>> = None;
         let mut page = HistoryPage::default();
-        while revision > 0 {
+        let first = self.first_readable(permit.only_namespace()).await?.max(1);
+        while revision >= first {
             if page.writes.len() >= HISTORY_PAGE_VERSIONS || page.bytes >= HISTORY_PAGE_BYTES {
                 page.next_revision = revision;
                 break;
@@ -91,7 +92,7 @@ impl Registry {
                 deletions = Some(self.deletions(&range, revision).await?);
             }
             let mut known = deletions.iter().flatten();
-            let Some(deleted) = known.rfind(|deleted| **deleted <= revision).copied() else {
+            let Some(deleted) = known.rfind(|deleted| (first..=revision).contains(*deleted)).copied() else {
                 break;
             };
             page.writes.push(ObjectWrite::Deleted(deleted));

@@ -43,6 +43,8 @@ pub struct ObjectList {
     selection: Selection,
     /// Parameters of an index lookup that is tried before the range is read.
     sought: Option<Sought>,
+    /// Namespace that must be as old as the revision that the caller has named. The first read checks it.
+    only_namespace: Option<String>,
     /// Common prefix of the store keys, which tokens omit.
     prefix: String,
     /// Store key at which this page starts, unless it is the first one.
@@ -124,12 +126,17 @@ impl Registry {
                 from: request.from,
             });
         }
+        let only_namespace = match progress.revision() {
+            0 => None,
+            _ => permit.only_namespace().map(str::to_owned),
+        };
         Ok(ObjectList {
             registry: Arc::clone(self),
             admission: self.list_admission(permit, request.limit),
             progress,
             selection: request.selection.clone(),
             sought,
+            only_namespace,
             prefix,
             continued_at,
             limit: request.limit,
@@ -190,6 +197,9 @@ impl ObjectList {
         };
         self.registry.await_revision(&self.waits, revision).await?;
         let seat = self.admission.next().await?;
+        if let Some(namespace) = self.only_namespace.take() {
+            self.registry.require_readable(Some(&namespace), revision).await?;
+        }
         let found = self.find().await?;
         let (registry, progress, selection) = (&self.registry, &mut self.progress, &self.selection);
         let has_more = match found {
@@ -274,6 +284,7 @@ impl ObjectList {
     /// Returns a second reader for the remaining objects.
     pub(crate) fn rest_again(&self, permit: &Permit) -> Self {
         Self {
+            only_namespace: self.only_namespace.clone(),
             registry: Arc::clone(&self.registry),
             admission: self.registry.list_admission(permit, 0),
             progress: self.progress.rest(),

@@ -393,7 +393,8 @@ impl Registry {
 pub(crate) fn name_taken(name: &str) -> ApiError {
     ApiError::forbidden(format!(
         "the node name \"{name}\" belongs to another installation of the agent; choose another --name, or, if that machine \
-         is gone or was installed anew, delete its node with `trireme delete node {name}` and start this agent again"
+         is gone or was installed anew, delete its node with `trireme delete node {name}` and start this agent again; keep \
+         the node of a stolen machine, because its certificate could register it again"
     ))
 }
 

@@ -17,6 +17,7 @@ use super::{
     object_range,
 };
 use crate::{
+    admission::ops_of,
     auth::{Budget, CallerBudgets, Permit, Subresource, Verb},
     limits,
     status::ApiError,
@@ -315,6 +316,27 @@ impl Registry {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the first revision that a caller may read whose permission holds only in `namespace`. Earlier revisions can show a
+    /// deleted namespace of the same name, which was another tenant's.
+    pub(super) async fn first_readable(&self, namespace: Option<&str>) -> Result<Revision, ApiError> {
+        let Some(name) = namespace else { return Ok(0) };
+        let request = RangeRequest {
+            keys_only: true,
+            ..RangeRequest::latest(object_range(ops_of("", "namespaces").info(), &ObjectKey::new("", name)))
+        };
+        let response = self.kv.range(request, Consistency::Serializable).await?;
+        Ok(response.kvs.first().map_or(0, |found| found.create_revision))
+    }
+
+    /// Treats a revision before [`first_readable`](Self::first_readable) as compacted, so that the client lists again.
+    pub(super) async fn require_readable(&self, namespace: Option<&str>, revision: Revision) -> Result<(), ApiError> {
+        let first = self.first_readable(namespace).await?;
+        if revision < first {
+            return Err(ApiError::too_old(revision, first));
+        }
+        Ok(())
     }
 
     /// Waits until this server has a revision that a caller has named. It may never come, so a list must not have its seat yet.

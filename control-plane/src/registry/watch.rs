@@ -121,6 +121,8 @@ impl Registry {
             let has_more = reading.read(&request.selection, &mut pending).await?;
             position = reading.progress.revision();
             present = has_more.then_some(reading);
+        } else {
+            self.require_readable(permit.only_namespace(), request.start).await?;
         }
         let watch = kv::WatchRequest {
             range,
@@ -200,9 +202,7 @@ fn watched_range(ops: &'static dyn KindOps, request: &WatchRequest) -> KeyRange 
 
 fn too_old(error: KvError) -> ApiError {
     match error {
-        KvError::Compacted { requested, oldest } => {
-            ApiError::expired(format!("too old resource version: {} ({oldest})", requested - 1))
-        }
+        KvError::Compacted { requested, oldest } => ApiError::too_old(requested - 1, oldest),
         other => other.into(),
     }
 }

@@ -12,6 +12,7 @@ mod long_requests;
 mod page;
 mod port;
 mod rest;
+mod reused_names;
 mod signers;
 mod token_webhook;
 mod websockets;
