@@ -1,6 +1,7 @@
 //! Layers of images: writes them without times and user names, so that the same files give the same digest, and reads them.
 
 use super::ImageError;
+use super::capabilities::FileCapabilities;
 use flate2::bufread::MultiGzDecoder;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -146,6 +147,7 @@ pub(crate) struct FileAttributes {
     pub(crate) mode: u32,
     pub(crate) user: u64,
     pub(crate) group: u64,
+    pub(crate) capabilities: Option<FileCapabilities>,
 }
 
 impl FileAttributes {
@@ -155,6 +157,7 @@ impl FileAttributes {
             mode,
             user: 0,
             group: 0,
+            capabilities: None,
         }
     }
 
@@ -195,6 +198,7 @@ impl<W: Write> LayerWriter<W> {
         size: u64,
         content: impl Read,
     ) -> io::Result<()> {
+        self.append_capabilities(attributes)?;
         let mut header = attributes.header(EntryType::Regular, size);
         let mut content = content.take(size);
         self.archive.append_data(&mut header, path, &mut content)?;
@@ -213,8 +217,15 @@ impl<W: Write> LayerWriter<W> {
 
     /// Makes `path` another name of a file that the layer already has. containerd gives the file the link's `attributes`.
     pub(crate) fn hard_link(&mut self, path: &Path, attributes: FileAttributes, existing: &Path) -> io::Result<()> {
+        self.append_capabilities(attributes)?;
         let mut header = attributes.header(EntryType::Link, 0);
         self.archive.append_link(&mut header, path, existing)
+    }
+
+    fn append_capabilities(&mut self, attributes: FileAttributes) -> io::Result<()> {
+        attributes
+            .capabilities
+            .map_or(Ok(()), |found| found.append_to(&mut self.archive))
     }
 
     fn finish(self) -> io::Result<Hashing<W>> {
@@ -334,6 +345,7 @@ mod tests {
             mode: 0o750,
             user: 7,
             group: 8,
+            capabilities: None,
         };
         let mut writer = LayerWriter::new(Vec::new());
         writer.file(Path::new("a"), attributes, 0, io::empty()).unwrap();

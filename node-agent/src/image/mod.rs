@@ -6,6 +6,7 @@
 
 mod archive;
 pub mod build;
+mod capabilities;
 pub(crate) mod credentials;
 mod layer;
 pub mod pack;
@@ -18,8 +19,8 @@ mod unpack;
 pub use archive::{Archive, ArchiveImage, ImageSettings};
 pub use credentials::RegistryCredentials;
 pub(crate) use pause::{PAUSE_IMAGE, write_pause_image};
-pub use reference::{is_latest, normalise, short_name};
-pub(crate) use reference::{repository_of, runtime_name};
+pub(crate) use reference::repository_of;
+pub use reference::{is_latest, normalise, runtime_name, short_name};
 pub(crate) use unpack::{Attributes, resolve_beneath, unpack_layer};
 
 use crate::paths::UnsafePath;

@@ -33,7 +33,10 @@ pub fn normalise(name: &str) -> Result<String, ImageError> {
 
 /// Returns the full name under which the runtime stores an image. The default registry has several spellings, and a
 /// digest replaces the tag.
-pub(crate) fn runtime_name(image: &str) -> Result<String, ImageError> {
+///
+/// # Errors
+/// As [`normalise`].
+pub fn runtime_name(image: &str) -> Result<String, ImageError> {
     let mut name = normalise(image)?;
     if let Some((_, digest)) = name.split_once('@') {
         name = format!("{}@{digest}", repository_of(&name));

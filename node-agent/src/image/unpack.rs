@@ -4,6 +4,7 @@
 //! the same time. Devices and sockets are left out: they need privileges, and the process runtime does not need them.
 
 use super::ImageError;
+use super::capabilities::FileCapabilities;
 use crate::limits;
 use crate::paths::UnsafePath;
 use std::collections::VecDeque;
@@ -85,7 +86,7 @@ fn parts(path: &Path) -> VecDeque<OsString> {
 pub(crate) enum Attributes {
     /// The permissions of the image, and this process's user.
     Own,
-    /// Permissions and owners of the image. This needs root.
+    /// Permissions, owners and capabilities of the image. This needs root.
     OfImage,
 }
 
@@ -173,9 +174,9 @@ fn unpack_entry<R: Read>(entry: &mut tar::Entry<'_, R>, root: &Path, attributes:
     std::fs::hard_link(&source, &target).map_err(ImageError::io("link", &target))
 }
 
-/// Gives an unpacked file the owner and all permission bits that it has in the image.
+/// Gives an unpacked file the owner, all permission bits and the capabilities that it has in the image.
 fn take_owner<R: Read>(
-    entry: &tar::Entry<'_, R>,
+    entry: &mut tar::Entry<'_, R>,
     target: &Path,
     attributes: Attributes,
     mode: u32,
@@ -191,7 +192,9 @@ fn take_owner<R: Read>(
     }
     // A change of the owner clears the bits for set-user-ID and set-group-ID.
     std::fs::set_permissions(target, std::fs::Permissions::from_mode(mode & 0o7777))
-        .map_err(ImageError::io("set the mode of", target))
+        .map_err(ImageError::io("set the mode of", target))?;
+    let set = FileCapabilities::of_entry(entry).map_or(Ok(()), |found| found.set(target));
+    set.map_err(ImageError::io("set the capabilities of", target))
 }
 
 fn make_directory(target: &Path, mode: u32) -> Result<(), ImageError> {

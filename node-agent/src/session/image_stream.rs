@@ -1,7 +1,7 @@
 //! Serves a node's images on a stream: lists, imports, removes and exports them.
 
 use crate::image::pull_records::PullRecords;
-use crate::image::{Archive, ImageError, normalise, oci_architecture, short_name};
+use crate::image::{Archive, ImageError, oci_architecture, runtime_name, short_name};
 use crate::limits;
 use crate::runtime::{Frame, ImageInfo, Runtime, StreamEnds};
 use prost::Message as _;
@@ -101,8 +101,8 @@ impl ImageService {
             return Err(format!("image {image} is not on this node"));
         };
         let inventory = self.runtime.inventory().await.map_err(|error| error.one_line())?;
-        let name = normalise(image).map_err(|error| error.to_string())?;
-        let is_same = |other: &str| normalise(other).is_ok_and(|other| other == name);
+        let name = runtime_name(image).map_err(|error| error.to_string())?;
+        let is_same = |other: &str| runtime_name(other).is_ok_and(|other| other == name);
         let mut containers = inventory.containers.iter();
         if let Some(user) = containers.find(|info| info.image_id == found.id || is_same(&info.image)) {
             let (namespace, pod) = (&user.pod.namespace, &user.pod.name);

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
-use trireme_node_agent::image::{Archive, ArchiveImage, normalise};
+use trireme_node_agent::image::{Archive, ArchiveImage, runtime_name};
 
 use super::transfer;
 use crate::exit::{Exit, Failure};
@@ -47,9 +47,9 @@ pub(super) async fn fetch(session: &Session, nodes: &[String], name: &str, archi
 
 /// Returns the id of a node's image. A node that lacks the image pulls it, and sends it to `scratch`.
 async fn id_on(session: &Session, node: &str, name: &str, scratch: &Path) -> Result<String> {
-    let full_name = normalise(name)?;
+    let full_name = runtime_name(name)?;
     let mut images = transfer::list(session, node).await?.into_iter();
-    match images.find(|image| image.names.contains(&full_name)) {
+    match images.find(|image| super::nodes::stored_name(image, &full_name).is_some()) {
         Some(image) => Ok(image.id.trim_start_matches("sha256:").to_owned()),
         None => Ok(export(session, node, name, scratch).await?.id),
     }

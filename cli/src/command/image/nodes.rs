@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use clap::Args;
 use futures::{StreamExt, stream};
-use trireme_node_agent::image::{normalise, short_name};
+use trireme_node_agent::image::{runtime_name, short_name};
 use trireme_proto::v1::NodeImage;
 
 use super::transfer::{self, ready_nodes};
@@ -115,11 +115,13 @@ pub(super) async fn remove(args: RemoveArgs, session: &Session) -> Result<()> {
 
 /// Removes an image from all nodes that have it. Returns their number.
 async fn remove_one(session: &Session, image: &str, found: &[(String, Vec<NodeImage>)]) -> Result<usize> {
-    let name = normalise(image).map_err(|error| Failure::new(Exit::Invalid, error.to_string()))?;
-    let has_image = |images: &[NodeImage]| images.iter().any(|known| known.names.contains(&name));
+    let name = runtime_name(image).map_err(|error| Failure::new(Exit::Invalid, error.to_string()))?;
     let mut count = 0;
-    for (node, _) in found.iter().filter(|(_, images)| has_image(images)) {
-        transfer::remove(session, node, &name).await?;
+    for (node, images) in found {
+        let Some(stored) = images.iter().find_map(|known| stored_name(known, &name)) else {
+            continue;
+        };
+        transfer::remove(session, node, stored).await?;
         count += 1;
     }
     if count == 0 {
@@ -127,6 +129,12 @@ async fn remove_one(session: &Session, image: &str, found: &[(String, Vec<NodeIm
         return Err(failure.help("`trireme image ls` shows all images").into());
     }
     Ok(count)
+}
+
+/// Returns the spelling of a [`runtime_name`] that an image has on its node.
+pub(super) fn stored_name<'a>(image: &'a NodeImage, name: &str) -> Option<&'a str> {
+    let mut names = image.names.iter().map(String::as_str);
+    names.find(|stored| runtime_name(stored).is_ok_and(|stored| stored == name))
 }
 
 #[cfg(test)]
@@ -150,5 +158,18 @@ mod tests {
                         shop:1                  0123456789ab   2.0 MiB   a\n\
                         trireme.local/pause:1   ff             2.0 MiB   all\n";
         assert_eq!(table(&found).render(true), expected);
+    }
+
+    #[test]
+    fn all_spellings_of_the_default_registry_name_one_image() {
+        for stored in ["docker.io/library/shop:1", "docker.io/shop:1"] {
+            let image = NodeImage {
+                names: vec![stored.to_owned()],
+                ..NodeImage::default()
+            };
+            let found = ["shop:1", "index.docker.io/shop:1", "shop:2"]
+                .map(|name| stored_name(&image, &runtime_name(name).unwrap()));
+            assert_eq!(found, [Some(stored), Some(stored), None]);
+        }
     }
 }

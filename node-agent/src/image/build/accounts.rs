@@ -2,6 +2,7 @@
 
 use super::problem::{Problem, problem};
 use super::stage::{Files, Stage};
+use crate::image::layer::FileAttributes;
 use std::path::Path;
 
 const PASSWD: &str = "/etc/passwd";
@@ -24,6 +25,17 @@ nogroup:x:65534:
 pub(super) struct Owner {
     pub(super) user: u64,
     pub(super) group: u64,
+}
+
+impl Owner {
+    /// Returns the attributes of a file of this owner.
+    pub(super) fn with_mode(self, mode: u32) -> FileAttributes {
+        FileAttributes {
+            user: self.user,
+            group: self.group,
+            ..FileAttributes::of_root(mode)
+        }
+    }
 }
 
 /// Content of both files.
@@ -79,9 +91,20 @@ impl Accounts {
         Some(Owner { user, group })
     }
 
+    /// Returns the ids with which `USER` runs a process. A number gets the group of its account, or else root's, as in containerd.
+    pub(super) fn find_for_process(&self, text: &str) -> Option<Owner> {
+        let Ok(user) = text.parse() else { return self.find(text) };
+        let group = self.account(user).and_then(|fields| id_in(&fields, 3)).unwrap_or(0);
+        Some(Owner { user, group })
+    }
+
+    fn account(&self, user: u64) -> Option<Vec<&str>> {
+        lines(&self.passwd).find(|fields| id_in(fields, 2) == Some(user))
+    }
+
     /// Returns the home directory and the supplementary groups of a user; `None` if it has no account.
     pub(super) fn home_and_groups(&self, user: u64) -> Option<(&str, Vec<u64>)> {
-        let account = lines(&self.passwd).find(|fields| id_in(fields, 2) == Some(user))?;
+        let account = self.account(user)?;
         let has_member = |fields: &Vec<&str>| {
             fields
                 .get(3)
@@ -155,5 +178,8 @@ mod tests {
         accounts.group.push_str("ssl-cert:x:104:redis,www-data\n");
         assert_eq!(accounts.home_and_groups(33), Some(("/var/www", vec![104])));
         assert_eq!(accounts.home_and_groups(4711), None);
+        accounts.passwd.push_str("app:x:1000:50::/:/bin/sh\n");
+        let groups = ["1000", "1001", "1000:7", "app"].map(|text| accounts.find_for_process(text).unwrap().group);
+        assert_eq!(groups, [50, 0, 7, 50]);
     }
 }

@@ -184,9 +184,12 @@ pub(super) fn write(packages: &[PathBuf], files: &mut Files<'_>) -> Result<(), P
         ("var/tmp", TEMPORARY_MODE),
         ("root", 0o700),
         ("run", 0o755),
+        ("run/lock", TEMPORARY_MODE),
     ] {
         files.directory(Path::new(directory), FileAttributes::of_root(mode))?;
     }
+    files.symbolic_link(Path::new("var/run"), Path::new("../run"))?;
+    files.symbolic_link(Path::new("var/lock"), Path::new("../run/lock"))?;
     let mut certificates = Vec::new();
     for package in packages {
         write_package(package, files, &mut certificates)
@@ -252,6 +255,7 @@ fn write_entry<R: Read>(
         mode: header.mode()? & 0o7777,
         user: header.uid()?,
         group: header.gid()?,
+        capabilities: None,
     };
     if kind.is_dir() {
         return files.directory(&path, attributes);

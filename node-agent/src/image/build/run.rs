@@ -7,6 +7,7 @@ use super::accounts::{Accounts, Owner};
 use super::problem::{Problem, problem};
 use super::stage::{Files, Stage};
 use super::tree::Entry;
+use crate::image::capabilities::FileCapabilities;
 use crate::image::layer::FileAttributes;
 use crate::image::unpack_layer;
 use crate::image::{Attributes, ImageError};
@@ -19,8 +20,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
 /// Directories that are mounted while a command runs.
-const MOUNTED: [&str; 2] = ["dev", "proc"];
-const RESOLVER: &str = "etc/resolv.conf";
+const MOUNTED: [&str; 3] = ["dev", "proc", "sys"];
+/// Files of this machine with which a command resolves names.
+const RESOLVER_FILES: [&str; 2] = ["etc/hosts", "etc/resolv.conf"];
 
 /// Capabilities of a command: Docker's, without raw sockets and devices.
 const CAPABILITIES: [&str; 12] = [
@@ -37,13 +39,15 @@ const CAPABILITIES: [&str; 12] = [
     "CAP_SETUID",
     "CAP_SYS_CHROOT",
 ];
-/// Parts of `/proc` that a command cannot read, and those that it cannot write.
-const MASKED_PATHS: [&str; 5] = [
+/// Parts of `/proc` and `/sys` that a command cannot read, and those that it cannot write.
+const MASKED_PATHS: [&str; 7] = [
     "/proc/acpi",
     "/proc/kcore",
     "/proc/keys",
     "/proc/scsi",
     "/proc/timer_list",
+    "/sys/devices/virtual/powercap",
+    "/sys/firmware",
 ];
 const READ_ONLY_PATHS: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 /// Directories in which runc is looked for.
@@ -165,10 +169,11 @@ impl Root {
                 made.push(path);
             }
         }
-        let resolver = self.path.join(RESOLVER);
-        if std::fs::symlink_metadata(&resolver).is_err() {
-            std::fs::write(&resolver, "")?;
-            made.push(resolver);
+        for path in RESOLVER_FILES.map(|name| self.path.join(name)) {
+            if std::fs::symlink_metadata(&path).is_err() {
+                std::fs::write(&path, "")?;
+                made.push(path);
+            }
         }
         Ok(made)
     }
@@ -183,7 +188,7 @@ impl Root {
         let owner = match stage.settings.user.as_deref() {
             None | Some("") => Owner::default(),
             // Names were replaced by numbers, but for those of the base image.
-            Some(user) => accounts.find(user).ok_or_else(|| {
+            Some(user) => accounts.find_for_process(user).ok_or_else(|| {
                 problem(format!(
                     "user {user:?} is not in /etc/passwd of the image; set another one with USER"
                 ))
@@ -222,11 +227,13 @@ impl Root {
             json!({"destination": "/dev", "type": "tmpfs", "source": "tmpfs", "options": ["nosuid", "mode=755"]}),
             json!({"destination": "/dev/pts", "type": "devpts", "source": "devpts", "options": ["newinstance", "ptmxmode=0666"]}),
             json!({"destination": "/dev/shm", "type": "tmpfs", "source": "shm", "options": ["nosuid", "nodev", "mode=1777"]}),
+            json!({"destination": "/sys", "type": "sysfs", "source": "sysfs", "options": ["nosuid", "noexec", "nodev", "ro"]}),
         ];
-        let resolver = Path::new("/").join(RESOLVER);
-        if resolver.exists() && !self.path.join(RESOLVER).is_symlink() {
-            mounts
-                .push(json!({"destination": resolver, "type": "bind", "source": resolver, "options": ["bind", "ro"]}));
+        for name in RESOLVER_FILES {
+            let path = Path::new("/").join(name);
+            if path.exists() && !self.path.join(name).is_symlink() {
+                mounts.push(json!({"destination": path, "type": "bind", "source": path, "options": ["bind", "ro"]}));
+            }
         }
         let env: Vec<String> = env.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let namespaces = ["ipc", "mount", "pid", "uts"].map(|kind| json!({"type": kind}));
@@ -308,6 +315,7 @@ impl Root {
                 mode: metadata.mode() & 0o7777,
                 user: metadata.uid().into(),
                 group: metadata.gid().into(),
+                capabilities: FileCapabilities::of_file(&place),
             };
             if metadata.is_dir() {
                 files.set_directory(path, attributes)?;

@@ -8,6 +8,7 @@ use super::run::Root;
 use super::sources::{Source, Sources, unreadable};
 use super::stage::{Files, Mark, Stage};
 use super::{Build, debian, pattern::Ignored, tree::Entry};
+use crate::image::capabilities::FileCapabilities;
 use crate::image::layer::FileAttributes;
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
@@ -137,9 +138,8 @@ impl<'a> Builder<'a> {
                 stage.settings.working_dir = Some(directory.display().to_string());
                 // As with BuildKit, a new directory belongs to the present user.
                 let name = stage.settings.user.clone().unwrap_or_default();
-                let Owner { user, group } = Accounts::read(stage)?.find(&name).unwrap_or_default();
-                let mode = DIRECTORY_MODE;
-                let attributes = FileAttributes { mode, user, group };
+                let owner = Accounts::read(stage)?.find(&name).unwrap_or_default();
+                let attributes = owner.with_mode(DIRECTORY_MODE);
                 stage.add_layer(scratch, &text, |files| files.directory(&directory, attributes))?;
             }
             Instruction::Ignored(reason) => report(&format!("warning: {} has no effect: {reason}", statement.keyword)),
@@ -252,11 +252,7 @@ impl<'a> Builder<'a> {
                 sources: &sources,
                 owner,
                 mode: copy.mode,
-                mode_mask: if copy.from.is_some() {
-                    IMAGE_MODE_MASK
-                } else {
-                    MODE_MASK
-                },
+                is_from_image: copy.from.is_some(),
             };
             for source in &found {
                 let inside = is_directory && !source.is_directory;
@@ -320,7 +316,7 @@ impl<'a> Builder<'a> {
                 sources: &build.sources,
                 owner: Some(Owner::default()),
                 mode: None,
-                mode_mask: MODE_MASK,
+                is_from_image: false,
             };
             copier.write(&source, &place, files)
         })?;
@@ -380,8 +376,8 @@ struct Copier<'a> {
     /// Owner of all copies; with `None` each file keeps its own.
     owner: Option<Owner>,
     mode: Option<u32>,
-    /// Permission bits that each file keeps if `mode` is `None`.
-    mode_mask: u32,
+    /// The files keep their capabilities and special permission bits.
+    is_from_image: bool,
 }
 
 impl Copier<'_> {
@@ -390,9 +386,8 @@ impl Copier<'_> {
         if !source.is_directory {
             return self.write_one(&source.path, target, files);
         }
-        let Owner { user, group } = self.owner.unwrap_or_default();
         let mode = self.mode.unwrap_or(DIRECTORY_MODE);
-        files.directory(target, FileAttributes { mode, user, group })?;
+        files.directory(target, self.owner.unwrap_or_default().with_mode(mode))?;
         for found in self.sources.walk(&source.path)? {
             self.write_one(&found.path, &target.join(&found.below), files)?;
         }
@@ -402,7 +397,7 @@ impl Copier<'_> {
     fn write_one(&self, path: &Path, target: &Path, files: &mut Files<'_>) -> Result<(), Problem> {
         let metadata = std::fs::symlink_metadata(path).map_err(|error| unreadable(path, &error))?;
         if metadata.is_dir() {
-            return files.directory(target, self.attributes(&metadata));
+            return files.directory(target, self.attributes(path, &metadata));
         }
         if metadata.is_symlink() {
             return files.symbolic_link(target, &std::fs::read_link(path)?);
@@ -412,14 +407,20 @@ impl Copier<'_> {
             return Ok(());
         }
         let file = File::open(path).map_err(|error| unreadable(path, &error))?;
-        files.file(target, self.attributes(&metadata), metadata.len(), file)
+        files.file(target, self.attributes(path, &metadata), metadata.len(), file)
     }
 
-    fn attributes(&self, metadata: &Metadata) -> FileAttributes {
+    fn attributes(&self, path: &Path, metadata: &Metadata) -> FileAttributes {
+        let (mask, capabilities) = if self.is_from_image {
+            (IMAGE_MODE_MASK, FileCapabilities::of_file(path))
+        } else {
+            (MODE_MASK, None)
+        };
         FileAttributes {
-            mode: self.mode.unwrap_or(metadata.mode() & self.mode_mask),
+            mode: self.mode.unwrap_or(metadata.mode() & mask),
             user: self.owner.map_or(u64::from(metadata.uid()), |owner| owner.user),
             group: self.owner.map_or(u64::from(metadata.gid()), |owner| owner.group),
+            capabilities,
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Tests of whole builds.
 
 use super::*;
+use crate::image::capabilities::FileCapabilities;
+use crate::image::layer::FileAttributes;
 use crate::image::{Archive, ImageSettings};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
@@ -277,9 +279,43 @@ fn a_command_changes_files() {
     let text = r"FROM busy.tar
         RUN while read name value; do [ $name != CapEff: ] || [ $((0x$value >> 21 & 1)) = 0 ] || exit 4; done < /proc/self/status
         RUN [ -e /proc/sys/kernel/core_pattern ] && [ ! -w /proc/sys/kernel/core_pattern ]
+        RUN [ -s /etc/hosts ] && [ ! -w /etc/hosts ] && [ -d /sys/kernel ] && [ ! -w /sys/kernel ]
         ";
     std::fs::write(bench.folder().join("Containerfile"), text).unwrap();
     bench.build().unwrap();
+    capabilities_pass_through_copies_and_commands(&bench);
+}
+
+/// `bench` has the image `busy.tar`.
+fn capabilities_pass_through_copies_and_commands(bench: &Bench) {
+    // The value of `setcap cap_net_bind_service=ep`.
+    let capabilities = FileCapabilities::parse(&[[1, 0, 0, 2], [0, 4, 0, 0], [0; 4], [0; 4], [0; 4]].concat());
+    assert!(capabilities.is_some());
+    let attributes = FileAttributes {
+        capabilities,
+        ..FileAttributes::of_root(0o755)
+    };
+    let mut base = stage::Stage::empty();
+    let write = |files: &mut stage::Files<'_>| files.file(Path::new("serve"), attributes, 0, std::io::empty());
+    base.add_layer(bench.directory.path(), "serve", write).unwrap();
+    write_image(
+        &bench.folder().join("base.tar"),
+        "base:1",
+        &base.configuration(),
+        &base.layers,
+    )
+    .unwrap();
+    let text = "FROM busy.tar\nCOPY --from=base.tar /serve /serve\nRUN ln /serve /twin\n";
+    std::fs::write(bench.folder().join("Containerfile"), text).unwrap();
+    bench.build().unwrap();
+
+    let built = stage::Stage::of_archive(&bench.output()).unwrap();
+    let mut last = tar::Archive::new(built.layers.last().unwrap().open().unwrap());
+    let entries = last.entries().unwrap();
+    let found: Vec<_> = entries
+        .map(|entry| FileCapabilities::of_entry(&mut entry.unwrap()))
+        .collect();
+    assert_eq!(found, [capabilities; 2]);
 }
 
 #[test]
@@ -306,6 +342,7 @@ fn packages_are_unpacked_into_a_merged_system() {
             "Package: demo\nVersion: 1\nArchitecture: all\nMaintainer: x\nDescription: x\n",
         ),
         ("p/lib/demo", "library"),
+        ("p/var/run/demo", "state"),
         ("p/usr/share/doc/demo/copyright", "licence"),
         ("p/usr/share/doc/demo/changelog", "long"),
         ("p/usr/share/ca-certificates/mozilla/a.crt", "A"),
@@ -329,6 +366,7 @@ fn packages_are_unpacked_into_a_merged_system() {
     let (_, root) = bench.unpacked();
     let content = |path: &str| std::fs::read_to_string(root.join(path)).unwrap_or_default();
     assert_eq!(content("usr/lib/demo"), "library");
+    assert_eq!(content("run/demo"), "state");
     assert_eq!(std::fs::read_link(root.join("lib")).unwrap(), Path::new("usr/lib"));
     assert_eq!(content("usr/share/doc/demo/copyright"), "licence");
     assert!(!root.join("usr/share/doc/demo/changelog").exists());
