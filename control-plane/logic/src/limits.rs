@@ -371,6 +371,8 @@ pub const QUOTA_RECOUNT_SECONDS: i64 = 300;
 pub const CLUSTER_PEERS_BYTES: usize = 256 << 10;
 /// The same for peers with only a pod selector.
 pub const NAMESPACE_PEERS_BYTES: usize = 2 << 20;
+/// Maximum size in bytes of all peers with selectors in one namespace, with the repeated ones. Each change of a policy hashes them.
+pub const REPEATED_PEERS_BYTES: usize = 4 << 20;
 /// Smallest size in bytes that is counted for one peer.
 pub const PEER_MIN_BYTES: usize = 256;
 /// Removed items of the network state that are remembered for agents which are behind. Items are a few hundred bytes.
@@ -486,6 +488,10 @@ pub const CONFIGURATION_FILE_BOUNDS: Bounds = Bounds {
     nodes: 100_000,
 };
 
+/// Size in bytes of the bindings and roles of a namespace that a cheap decision reads at most.
+pub const CHEAP_DECISION_BYTES: usize = 64 << 10;
+/// Smallest size in bytes that is counted for a binding, or for one value of a rule.
+pub const DECISION_ITEM_MIN_BYTES: usize = 32;
 /// Maximum number of single permissions in a role that are compared with those of its writer. A rule has one for each
 /// combination of verb, group, resource and name.
 pub const GRANTED_PERMISSIONS: usize = 100_000;

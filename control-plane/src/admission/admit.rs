@@ -541,9 +541,13 @@ pub(super) fn refuse_escalation(
         return Ok(());
     }
     let identity = permit.identity();
-    let checked = identity
+    let Some(checked) = identity
         .authorizer()
-        .check_escalation(identity.user_info(), object, old);
+        .check_escalation(identity.user_info(), object, old)
+    else {
+        let message = "too many requests: the checks of roles and bindings take too long; write fewer or smaller ones";
+        return Err(ApiError::too_many_requests(message, crate::limits::GRANT_DEBT_MAX));
+    };
     checked.map_err(|error| match error {
         EscalationError::Forbidden(why) => ApiError::forbidden_object(object.info(), &object.metadata().name, why),
         EscalationError::MissingRole { resource, name } if resource == Role::INFO.plural => {

@@ -21,7 +21,7 @@ use trireme_logic::{
     kinds::Catalogue,
     node_registration::changes_owner,
     object::Object,
-    rbac::{self, ALL, Access, EscalationError, RbacIndex, check_escalation},
+    rbac::{self, ALL, Access, EscalationError, Grant, RbacIndex, TooCostly, check_escalation},
     world::Change,
 };
 use trireme_proto::{
@@ -30,9 +30,9 @@ use trireme_proto::{
 };
 use trireme_store::{flow_control::Flow, kv::Revision};
 
-use super::{notes::FlowUids, tenant_of};
+use super::{notes::FlowUids, pacing::CheckPacing, tenant_of};
 use crate::{
-    limits::{CLOSED_LEVEL_RETRY, PERMISSIONS_WAIT, REVIEWED_RULES_MAX_BYTES},
+    limits::{CLOSED_LEVEL_RETRY, DECISION_DEBT_MAX, GRANT_DEBT_MAX, PERMISSIONS_WAIT, REVIEWED_RULES_MAX_BYTES},
     pki::{GROUP_ADMINS, GROUP_NODES, GROUP_SERVERS, NODE_PREFIX, SERVER_PREFIX},
     status::ApiError,
 };
@@ -45,6 +45,9 @@ fn flow_name(user: &str) -> String {
 /// Permissions of every user of one server.
 pub struct Authorizer {
     index: RwLock<RbacIndex>,
+    costly_decisions: CheckPacing,
+    /// Checks of written roles and bindings.
+    grants: CheckPacing,
     /// Priorities of requests.
     flows: RwLock<FlowIndex>,
     /// Number of changes of roles, of bindings and of the owners of nodes.
@@ -153,6 +156,8 @@ impl Default for Authorizer {
     fn default() -> Self {
         Self {
             index: RwLock::default(),
+            costly_decisions: CheckPacing::new(DECISION_DEBT_MAX),
+            grants: CheckPacing::new(GRANT_DEBT_MAX),
             flows: RwLock::default(),
             changes: watch::Sender::new(0),
             nodes: OnceLock::new(),
@@ -300,11 +305,25 @@ impl Authorizer {
         compute(&self.index.read().unwrap_or_else(PoisonError::into_inner))
     }
 
+    fn decide<'a>(&self, index: &'a RbacIndex, user: &UserInfo, access: Access<'_>) -> Option<Grant<'a>> {
+        match index.decide_cheaply(user, access) {
+            Ok(grant) => grant,
+            Err(TooCostly) => self
+                .costly_decisions
+                .run(access.namespace, || index.decide(user, access))?,
+        }
+    }
+
+    /// Returns true if the large roles of a namespace grant nothing at the moment.
+    pub(super) fn skips_large_roles(&self, namespace: &str) -> bool {
+        self.costly_decisions.is_exhausted(namespace)
+    }
+
     /// Returns true if the user may access the resource.
     pub(crate) fn may(&self, user: &UserInfo, access: Access<'_>) -> bool {
         may_by_standing(user, access)
             || self.may_as_node(user, access)
-            || self.read(|index| index.decide(user, access).is_some())
+            || self.read(|index| self.decide(index, user, access).is_some())
     }
 
     /// Returns true if the user may use a path outside the resources.
@@ -317,7 +336,7 @@ impl Authorizer {
         if may_by_standing(user, access) || self.may_as_node(user, access) {
             return Some(String::new());
         }
-        self.read(|index| index.decide(user, access).map(|grant| grant.to_string()))
+        self.read(|index| self.decide(index, user, access).map(|grant| grant.to_string()))
     }
 
     /// Returns the reason why the user may use the path, or `None` if it may not.
@@ -353,17 +372,21 @@ impl Authorizer {
         (rules, is_complete)
     }
 
-    /// Checks that a new or changed role or binding grants only what the user has.
+    /// Checks that a new or changed role or binding grants only what the user has; `None` if such checks take too long now.
     pub(crate) fn check_escalation(
         &self,
         user: &UserInfo,
         object: &dyn Object,
         old: Option<&dyn Object>,
-    ) -> Result<(), EscalationError> {
+    ) -> Option<Result<(), EscalationError>> {
         if object.info().group != rbac::GROUP || matches!(standing(user), Standing::Superuser) {
-            return Ok(());
+            return Some(Ok(()));
         }
-        self.read(|index| check_escalation(index, user, object, old))
+        let namespace = &object.metadata().namespace;
+        self.read(|index| {
+            self.grants
+                .run(namespace, || check_escalation(index, user, object, old))
+        })
     }
 }
 
@@ -584,5 +607,41 @@ mod tests {
         assert_eq!(flow("shop:a"), flow("shop:b"));
         assert_ne!(flow("shop:a"), flow("bank:a"));
         assert_ne!(flow("kube-system:a"), flow("kube-system:b"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_large_roles_depend_on_the_share_of_their_namespace() {
+        use serde_json::{from_value, json};
+        use trireme_logic::world::{Mutation, World};
+        use trireme_proto::api::rbac::v1::{Role, RoleBinding};
+
+        let mut world = World::new();
+        for (name, names) in [("small", 1_000), ("large", 3_000)] {
+            let meta = json!({"namespace": "shop", "name": name});
+            let rule = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"], "resourceNames": vec!["web"; names]});
+            let role: Role = from_value(json!({"metadata": meta, "rules": [rule]})).expect("a role");
+            let (role_ref, subject) = (
+                json!({"kind": "Role", "name": name}),
+                json!({"kind": "User", "name": name}),
+            );
+            let binding = json!({"metadata": meta, "roleRef": role_ref, "subjects": [subject]});
+            let binding: RoleBinding = from_value(binding).expect("a binding");
+            world.apply(Mutation::Put(Arc::new(role)), world.revision() + 1);
+            world.apply(Mutation::Put(Arc::new(binding)), world.revision() + 1);
+        }
+        let authorizer = Authorizer {
+            index: RwLock::new(RbacIndex::of(&world)),
+            ..Authorizer::default()
+        };
+        let access = Access {
+            namespace: "shop",
+            ..access("get", "", "pods", "web")
+        };
+        for (namespace, expected) in [("bank", [true, true]), ("shop", [true, false])] {
+            authorizer.costly_decisions.charge(namespace, DECISION_DEBT_MAX);
+            let users = ["small", "large"].map(|name| user(name, Vec::new()));
+            assert_eq!(users.each_ref().map(|user| authorizer.may(user, access)), expected);
+            assert_eq!(users.map(|user| authorizer.explain(&user, access).is_some()), expected);
+        }
     }
 }

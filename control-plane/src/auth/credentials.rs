@@ -4,10 +4,13 @@
 
 use std::{fmt, future::pending, sync::Arc, time::Duration};
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Identity, Role};
-use crate::{limits::CREDENTIALS_CHECK_PERIOD, status::ApiError};
+use crate::{
+    limits::{CREDENTIALS_CHECK_PERIOD, SLOW_BODY},
+    status::ApiError,
+};
 
 /// State that the validity of credentials depends on.
 #[derive(Clone, Default)]
@@ -15,7 +18,9 @@ pub struct Credentials {
     /// Time from which they are invalid, in seconds since 1970.
     pub(crate) expires_at: Option<i64>,
     /// Returns false once what they depend on was deleted, such as the account of a token.
-    pub(crate) is_valid: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
+    is_valid: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
+    /// Time at which `is_valid` was set, and was true.
+    checked_at: Option<Instant>,
 }
 
 impl Credentials {
@@ -24,18 +29,21 @@ impl Credentials {
     pub fn until(expires_at: Option<i64>) -> Self {
         Self {
             expires_at,
-            is_valid: None,
+            ..Self::default()
         }
     }
 
     /// Returns the same credentials, which also end once `condition` is false.
     #[must_use]
     pub(crate) fn provided_that(self, condition: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        let Self { expires_at, is_valid } = self;
+        let Self {
+            expires_at, is_valid, ..
+        } = self;
         let both = move || is_valid.as_ref().is_none_or(|is_valid| is_valid()) && condition();
         Self {
             expires_at,
             is_valid: Some(Arc::new(both)),
+            checked_at: Some(Instant::now()),
         }
     }
 
@@ -53,6 +61,12 @@ impl Credentials {
             ));
         }
         Ok(())
+    }
+
+    /// Checks them again if the caller has withheld the body that names its request.
+    pub(crate) fn confirm_if_old(&self) -> Result<(), ApiError> {
+        let is_old = self.checked_at.is_some_and(|time| time.elapsed() >= SLOW_BODY);
+        if is_old { self.require_valid() } else { Ok(()) }
     }
 
     /// Does some work until they expire; `None` if it is not complete by then. `now` is in seconds since 1970.

@@ -16,6 +16,7 @@ mod external;
 mod field_manager;
 mod identity;
 mod notes;
+mod pacing;
 mod peer;
 mod permission_end;
 pub(crate) mod permit;

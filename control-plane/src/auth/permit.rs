@@ -301,6 +301,7 @@ impl RequestPermit {
 
     fn authorize_part(raw: &RawRequest<'_>, selected: Selected) -> Result<Self, ApiError> {
         let identity = raw.identity;
+        identity.credentials().confirm_if_old()?;
         let info = Arc::new(RequestInfo::parse(raw)?);
         record("verb", || info.verb().as_str());
         record("resource", || info.resource());
@@ -461,9 +462,14 @@ pub(super) fn forbidden_access(identity: &Identity, access: Access<'_>) -> ApiEr
         "" => "at the cluster scope".to_owned(),
         namespace => format!("in the namespace \"{namespace}\""),
     };
+    let cause = if identity.authorizer().skips_large_roles(namespace) {
+        ": the roles of this namespace take too long to check; make them smaller"
+    } else {
+        ""
+    };
     ApiError::forbidden(format!(
         "{resource}{dot}{group}{named} is forbidden: User \"{identity}\" cannot {verb} resource \
-         \"{resource}{slash}{subresource}\" in API group \"{group}\" {place}"
+         \"{resource}{slash}{subresource}\" in API group \"{group}\" {place}{cause}"
     ))
 }
 
@@ -576,5 +582,26 @@ mod tests {
             let managed = permit.managed_by(manager());
             assert_eq!(managed.manager().is_some(), is_owner, "{subject:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_withheld_message_needs_credentials_that_are_still_valid() {
+        let ended = crate::auth::Credentials::default().provided_that(|| false);
+        let peer = Peer::for_tests(Some(Subject::Admin));
+        let raw = RawRequest {
+            identity: &peer.identity().expect("known").clone().proven_by(ended),
+            verb: Verb::List,
+            resource: &ResourceRef {
+                resource: "pods".to_owned(),
+                ..ResourceRef::default()
+            },
+            field_selector: "",
+        };
+        RequestPermit::authorize(&raw).expect("just checked");
+        tokio::time::advance(crate::limits::SLOW_BODY).await;
+        assert_eq!(
+            RequestPermit::authorize(&raw).expect_err("refused").reason(),
+            Reason::Unauthorized
+        );
     }
 }

@@ -334,10 +334,7 @@ impl AccountTokens {
             let now = tokens.now();
             tokens.is_trusted(&proof, &token) && tokens.world.read(|world| proof.user(world, &recipients, now).is_ok())
         };
-        let credentials = Credentials {
-            expires_at: found.expires_at,
-            is_valid: Some(Arc::new(is_valid)),
-        };
+        let credentials = Credentials::until(found.expires_at).provided_that(is_valid);
         Ok((found.user, credentials))
     }
 

@@ -39,6 +39,7 @@ pub(crate) async fn answer(
     tokens: &AccountTokens,
     now: Time,
 ) -> Result<Box<dyn Object>, ApiError> {
+    identity.credentials().confirm_if_old()?;
     let mut review = prepared(identity, namespace, review)?;
     // Other servers let their callers in by this answer.
     if let Some(revision) = tokens.catch_up_if_outdated().await? {

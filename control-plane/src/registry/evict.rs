@@ -152,7 +152,7 @@ impl Registry {
         let pod: &Pod = object
             .downcast_ref()
             .ok_or_else(|| ApiError::internal("a pod is not a pod"))?;
-        let budgets = self.budgets_of(pod).await?;
+        let budgets = self.budgets_of(permit, pod).await?;
         let covering: Vec<&PodDisruptionBudget> = budgets.iter().filter_map(|budget| budget.downcast_ref()).collect();
         // Delete exactly this pod, and no later one with its name.
         let mut options = DeleteOptions {
@@ -196,9 +196,9 @@ impl Registry {
         }
     }
 
-    /// Returns the current budgets that cover a pod. The search ends with the chunk that has the second one, because two
+    /// Returns the current budgets that cover a pod. The search ends with the second one, because two
     /// already refuse the eviction.
-    async fn budgets_of(&self, pod: &Pod) -> Result<Vec<Arc<dyn Object>>, ApiError> {
+    async fn budgets_of(&self, permit: &Permit, pod: &Pod) -> Result<Vec<Arc<dyn Object>>, ApiError> {
         let mut covering = Vec::new();
         if disruption::needs_no_budget(pod) {
             return Ok(covering);
@@ -211,6 +211,7 @@ impl Registry {
         loop {
             let read = (limits::LIST_CHUNK_ITEMS, Consistency::Linearizable);
             let has_more = self.read_on(&mut progress, &everything, read, None).await?;
+            let _room = self.room_for_change(permit, progress.take_bytes())?;
             for stored in progress.take_items() {
                 let object = stored.object()?;
                 if object
@@ -219,8 +220,11 @@ impl Registry {
                 {
                     covering.push(object.clone());
                 }
+                if covering.len() > 1 {
+                    return Ok(covering);
+                }
             }
-            if !has_more || covering.len() > 1 {
+            if !has_more {
                 return Ok(covering);
             }
         }

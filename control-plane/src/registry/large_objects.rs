@@ -111,7 +111,7 @@ pub(super) fn waits_with(object_bytes: usize) -> bool {
     !stays_on_worker(object_bytes) && IS_LARGE.try_with(Cell::get).is_ok()
 }
 
-/// Makes the running write a large one if it changes a large object. Does nothing outside of [`run`].
+/// Makes the running write a large one if it changes or reads large objects. Does nothing outside of [`run`].
 pub(super) async fn note_changed(object_bytes: usize) {
     let became_large = !stays_on_worker(object_bytes) && IS_LARGE.try_with(|flag| !flag.replace(true)).unwrap_or(false);
     if became_large {

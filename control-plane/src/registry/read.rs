@@ -13,8 +13,8 @@ use trireme_store::{
 };
 
 use super::{
-    Registry, Selection, Stored, conversion::has_converter, list::RetainedSlices, list_admission::ListAdmission,
-    object_range,
+    Registry, Selection, Stored, conversion::has_converter, large_objects, list::RetainedSlices,
+    list_admission::ListAdmission, object_range,
 };
 use crate::{
     admission::ops_of,
@@ -252,6 +252,8 @@ impl Registry {
         answer: &RangeResponse,
         mut seat: Option<Seat>,
     ) -> Result<bool, ApiError> {
+        // Evictions and deletions of collections decode all objects of a kind.
+        large_objects::note_changed(answer.kvs.iter().map(|found| found.value.len()).sum()).await;
         let found = progress.objects_of(answer);
         if has_converter(progress.ops.info()) {
             seat = None;
@@ -327,7 +329,11 @@ impl Registry {
             ..RangeRequest::latest(object_range(ops_of("", "namespaces").info(), &ObjectKey::new("", name)))
         };
         let response = self.kv.range(request, Consistency::Serializable).await?;
-        Ok(response.kvs.first().map_or(0, |found| found.create_revision))
+        // Bindings outlive a namespace that was finalized by force.
+        Ok(response
+            .kvs
+            .first()
+            .map_or(response.revision, |found| found.create_revision))
     }
 
     /// Treats a revision before [`first_readable`](Self::first_readable) as compacted, so that the client lists again.

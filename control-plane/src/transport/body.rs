@@ -423,7 +423,9 @@ impl Body for Paced {
             })),
             Poll::Ready(Some(Err(error))) => Poll::Ready(Some(Err(error.into()))),
             Poll::Ready(None) => Poll::Ready(None),
-            Poll::Pending if matches!(this.place, Place::BETWEEN | Place::PassedOn) => Poll::Pending,
+            Poll::Pending if this.place == Place::PassedOn => Poll::Pending,
+            // A call that waits for its only message would outlive the caller's certificate.
+            Poll::Pending if this.place == Place::BETWEEN && this.messages != Messages::One => Poll::Pending,
             Poll::Pending => {
                 let patience = this.patience;
                 let deadline = this

@@ -16,7 +16,7 @@ use trireme_proto::api::{
 use crate::{
     facts::selectors,
     kind::metadata_of,
-    limits::{CLUSTER_PEERS_BYTES, NAMESPACE_PEERS_BYTES, PEER_MIN_BYTES},
+    limits::{CLUSTER_PEERS_BYTES, NAMESPACE_PEERS_BYTES, PEER_MIN_BYTES, REPEATED_PEERS_BYTES},
     object::ObjectKey,
     validation::int_or_string,
     world::World,
@@ -97,20 +97,25 @@ impl PeerSets {
     #[must_use]
     pub(crate) fn of(world: &World) -> Self {
         let mut sets = BTreeMap::new();
-        let mut used: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+        let mut used: BTreeMap<&str, (usize, usize, usize)> = BTreeMap::new();
         for policy in world.list::<NetworkPolicy>("") {
             let Some(spec) = &policy.spec else { continue };
             let incoming = spec.ingress.iter().flat_map(|rule| &rule.from);
             let outgoing = spec.egress.iter().flat_map(|rule| &rule.to);
             let namespace = metadata_of(policy).namespace.as_str();
-            let (own_bytes, cluster_bytes) = used.entry(namespace).or_default();
-            for peer in incoming.chain(outgoing) {
+            let (own_bytes, cluster_bytes, all_bytes) = used.entry(namespace).or_default();
+            for peer in incoming.chain(outgoing).filter(|peer| peer.ip_block.is_none()) {
+                let peer_bytes = peer.encoded_len().max(PEER_MIN_BYTES);
+                *all_bytes += peer_bytes;
+                if *all_bytes > REPEATED_PEERS_BYTES {
+                    break;
+                }
                 let (used_bytes, most_bytes) = if peer.namespace_selector.is_some() {
                     (&mut *cluster_bytes, CLUSTER_PEERS_BYTES)
                 } else {
                     (&mut *own_bytes, NAMESPACE_PEERS_BYTES)
                 };
-                let with_peer_bytes = *used_bytes + peer.encoded_len().max(PEER_MIN_BYTES);
+                let with_peer_bytes = *used_bytes + peer_bytes;
                 if with_peer_bytes <= most_bytes
                     && let Some(selector) = PeerSelector::of(peer, namespace)
                     && sets.insert(selector.number(), selector).is_none()
@@ -149,5 +154,30 @@ impl PeerSets {
         let namespace = world.get::<Namespace>(&ObjectKey::new("", metadata_of(pod).namespace.as_str()));
         let sets = self.0.iter().filter(|(_, selector)| selector.selects(namespace, pod));
         sets.map(|(number, _)| *number).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::world::Mutation;
+
+    #[test]
+    fn repeated_peers_count_for_their_namespace() {
+        let most = REPEATED_PEERS_BYTES / PEER_MIN_BYTES;
+        let mut world = World::new();
+        for (namespace, repeats, sets) in [("a", most, 1), ("b", most - 1, 3)] {
+            let mut peers = vec![json!({"podSelector": {}}); repeats];
+            peers.push(json!({"podSelector": {"matchLabels": {"app": "last"}}}));
+            let policy =
+                json!({"metadata": {"namespace": namespace, "name": "many"}, "spec": {"ingress": [{"from": peers}]}});
+            let policy: NetworkPolicy = serde_json::from_value(policy).unwrap();
+            world.apply(Mutation::Put(Arc::new(policy)), world.revision() + 1);
+            assert_eq!(PeerSets::of(&world).0.len(), sets);
+        }
     }
 }

@@ -18,6 +18,7 @@ use trireme_proto::api::{
 use super::{ALL, Access, allows, allows_path};
 use crate::{
     kind::{Kind, KindInfo},
+    limits::{CHEAP_DECISION_BYTES, DECISION_ITEM_MIN_BYTES},
     object::ObjectKey,
     world::{Change, World},
 };
@@ -34,6 +35,10 @@ pub struct RbacIndex {
     users: BTreeMap<String, Bindings>,
     groups: BTreeMap<String, Bindings>,
 }
+
+/// A decision needs more than [`CHEAP_DECISION_BYTES`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TooCostly;
 
 /// Kind of a binding's subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,6 +99,8 @@ struct RoleEntry {
     /// `None` if the role does not exist.
     rules: Option<Vec<PolicyRule>>,
     summary: Summary,
+    /// Counted size of the rules. Cluster roles count nothing, because no tenant writes them.
+    bytes: usize,
     /// Number of bindings that refer to the role, once for each subject.
     uses: usize,
 }
@@ -128,6 +135,15 @@ impl Summary {
     fn may_include(self, access: Self) -> bool {
         self.verbs & access.verbs != 0 && self.groups & access.groups != 0 && self.resources & access.resources != 0
     }
+}
+
+fn counted_bytes(rule: &PolicyRule) -> usize {
+    let lists = [&rule.verbs, &rule.api_groups, &rule.resources, &rule.resource_names];
+    lists
+        .into_iter()
+        .flatten()
+        .map(|value| value.len().max(DECISION_ITEM_MIN_BYTES))
+        .sum()
 }
 
 /// Returns the bits of values. Subresources count as their resource.
@@ -193,17 +209,21 @@ impl RbacIndex {
 
     /// Returns the binding that allows the access, if there is one.
     pub fn decide(&self, user: &UserInfo, access: Access<'_>) -> Option<Grant<'_>> {
-        let wanted = Summary::of_access(access);
-        let is_allowed = |role: &RoleEntry| {
-            role.summary.may_include(wanted) && role.rules.iter().flatten().any(|rule| allows(rule, access))
-        };
-        self.find(user, access.namespace, is_allowed)
+        self.decide_within(user, access, usize::MAX).ok()?
+    }
+
+    /// Decides likewise, in a time that no tenant can prolong.
+    ///
+    /// # Errors
+    /// If the bindings and roles of the namespace are too large, and no cluster role binding allows the access.
+    pub fn decide_cheaply(&self, user: &UserInfo, access: Access<'_>) -> Result<Option<Grant<'_>>, TooCostly> {
+        self.decide_within(user, access, CHEAP_DECISION_BYTES)
     }
 
     /// Returns the binding that allows the verb for a path that is no resource, if there is one.
     pub fn decide_path(&self, user: &UserInfo, verb: &str, path: &str) -> Option<Grant<'_>> {
-        let is_allowed = |role: &RoleEntry| role.rules.iter().flatten().any(|rule| allows_path(rule, verb, path));
-        self.find(user, "", is_allowed)
+        self.find(user, "", usize::MAX, |_| true, |rule| allows_path(rule, verb, path))
+            .ok()?
     }
 
     /// Returns all rules that apply to the user in a namespace, or in the whole cluster if it is empty. Each role counts once.
@@ -238,17 +258,44 @@ impl RbacIndex {
             .collect()
     }
 
-    fn find(&self, user: &UserInfo, namespace: &str, is_allowed: impl Fn(&RoleEntry) -> bool) -> Option<Grant<'_>> {
+    fn decide_within(&self, user: &UserInfo, access: Access<'_>, bytes: usize) -> Result<Option<Grant<'_>>, TooCostly> {
+        let wanted = Summary::of_access(access);
+        let may_apply = |summary: Summary| summary.may_include(wanted);
+        self.find(user, access.namespace, bytes, may_apply, |rule| allows(rule, access))
+    }
+
+    fn find(
+        &self,
+        user: &UserInfo,
+        namespace: &str,
+        mut bytes_left: usize,
+        may_apply: impl Fn(Summary) -> bool,
+        is_allowed: impl Fn(&PolicyRule) -> bool,
+    ) -> Result<Option<Grant<'_>>, TooCostly> {
         // Many small bindings can refer to one large role.
         let mut seen = BTreeSet::new();
+        let mut outcome = Ok(None);
         for (kind, name, bindings) in self.bindings_of(user) {
-            let bindings = bindings.in_namespace(namespace);
-            let mut bindings = bindings.filter(|binding| seen.insert(binding.role));
-            if let Some(binding) = bindings.find(|binding| is_allowed(&self.roles[binding.role])) {
-                return Some(self.grant(kind, name, binding));
+            for binding in bindings.in_namespace(namespace) {
+                let role = &self.roles[binding.role];
+                let must_read = may_apply(role.summary) && !seen.contains(&binding.role);
+                if !binding.key.namespace.is_empty() {
+                    let bytes = DECISION_ITEM_MIN_BYTES + if must_read { role.bytes } else { 0 };
+                    let Some(rest) = bytes_left.checked_sub(bytes) else {
+                        outcome = Err(TooCostly);
+                        break;
+                    };
+                    bytes_left = rest;
+                }
+                if must_read {
+                    if role.rules.iter().flatten().any(&is_allowed) {
+                        return Ok(Some(self.grant(kind, name, binding)));
+                    }
+                    seen.insert(binding.role);
+                }
             }
         }
-        None
+        outcome
     }
 
     /// Returns the bindings of the user and of its groups. Each group counts once: a review can repeat one.
@@ -277,6 +324,9 @@ impl RbacIndex {
         let id = self.role_id(key);
         let role = &mut self.roles[id];
         role.summary = Summary::of_rules(rules.as_deref().unwrap_or_default());
+        if !key.namespace.is_empty() {
+            role.bytes = rules.iter().flatten().map(counted_bytes).sum();
+        }
         role.rules = rules;
         self.forget_unused(id);
     }
@@ -290,6 +340,7 @@ impl RbacIndex {
             key: key.clone(),
             rules: None,
             summary: Summary::default(),
+            bytes: 0,
             uses: 0,
         });
         self.role_ids.insert(key.clone(), id);
@@ -589,11 +640,11 @@ mod tests {
         };
         assert_eq!(cluster.index.rules_of(&ann, "shop").count(), 2);
         let examined = std::cell::Cell::new(0);
-        let refuse = |_: &RoleEntry| {
+        let refuse = |_: &PolicyRule| {
             examined.set(examined.get() + 1);
             false
         };
-        assert!(cluster.index.find(&ann, "shop", refuse).is_none());
+        assert_eq!(cluster.index.find(&ann, "shop", usize::MAX, |_| true, refuse), Ok(None));
         assert_eq!(examined.get(), 2);
         assert!(cluster.may("ann", &["staff"], "create", "pods", "shop"));
     }
@@ -637,5 +688,32 @@ mod tests {
                 .is_empty()
         );
         assert_eq!(RbacIndex::of(&cluster.world).who_can(access), grants);
+    }
+
+    #[test]
+    fn many_bindings_make_a_decision_costly_unless_a_cluster_role_binding_allows_it() {
+        let mut cluster = Cluster::default();
+        cluster.role("", "reader", "get", "pods");
+        let user = UserInfo {
+            username: "ann".into(),
+            groups: vec!["staff".into()],
+            ..UserInfo::default()
+        };
+        let access = Access {
+            verb: "get",
+            resource: "pods",
+            namespace: "shop",
+            ..Access::default()
+        };
+        let decide = |cluster: &Cluster| cluster.index.decide_cheaply(&user, access).map(|grant| grant.is_some());
+        for number in 0..CHEAP_DECISION_BYTES / DECISION_ITEM_MIN_BYTES {
+            cluster.bind("shop", &format!("b{number}"), ("Role", "none"), ("User", "ann"));
+        }
+        assert_eq!(decide(&cluster), Ok(false));
+        cluster.bind("shop", "last", ("ClusterRole", "reader"), ("User", "ann"));
+        assert_eq!(decide(&cluster), Err(TooCostly));
+        assert!(cluster.index.decide(&user, access).is_some());
+        cluster.bind("", "all", ("ClusterRole", "reader"), ("Group", "staff"));
+        assert_eq!(decide(&cluster), Ok(true));
     }
 }

@@ -1,7 +1,9 @@
 //! Serves create, update, patch, apply and delete.
 
 use axum::{body::Body, response::Response};
+use bytes::Bytes;
 use http::{StatusCode, header, request::Parts};
+use tokio::time::Instant;
 use trireme_logic::{
     kinds,
     object::{KindOps, Object},
@@ -34,6 +36,7 @@ use crate::{
         answer_review, decode_token_request, review_token_request,
         verbs::{self, Outcome, Sent, Written},
     },
+    limits::SLOW_BODY,
     registry::{
         DeleteOptions, Deleted, Propagation, Registry,
         large_objects::{self, Effort},
@@ -104,7 +107,7 @@ impl RestService {
             PatchForm::Apply => return self.apply(asked, &form, body).await,
         };
         let options = WriteOptions::parse(&asked.query, WriteVerb::Patch)?;
-        let patch = body::read(body).await?;
+        let patch = read_permitted(&self.registry, &asked.permit, body).await?;
         let Written { outcome, warnings } =
             verbs::patch(&self.registry, &asked.permit, patch_type, patch, plain(&options)).await?;
         let mut response = self.shown(asked, &form, StatusCode::OK, outcome).await?;
@@ -115,7 +118,10 @@ impl RestService {
     async fn apply(&self, asked: &Asked<'_>, form: &Form, body: &mut Body) -> Result<Response, ApiError> {
         let options = WriteOptions::parse(&asked.query, WriteVerb::Apply)?;
         let (registry, permit) = (&*self.registry, &asked.permit);
-        let (caller, body) = ((registry, permit.identity()), body::read(body).await?);
+        let (caller, body) = (
+            (registry, permit.identity()),
+            read_permitted(registry, permit, body).await?,
+        );
         let read = body::document_of_caller(caller, Format::Yaml, body, ("", ""), options.validation).await?;
         let config = read.sent.body;
         let (written, created) = verbs::apply(registry, permit, config, options.force, plain(&options)).await?;
@@ -287,10 +293,20 @@ impl RestService {
             | Subresource::Resize
             | Subresource::Approval => (kinds::api_version(info.kind()), info.kind().kind),
         };
-        let body = body::read(body).await?;
+        let body = read_permitted(&self.registry, &asked.permit, body).await?;
         let caller = (&*self.registry, asked.permit.identity());
         body::document_of_caller(caller, format, body, (&api_version, kind), options.validation).await
     }
+}
+
+/// Reads a body. If that takes long, checks that the caller still has its permission.
+async fn read_permitted(registry: &Registry, permit: &RequestPermit, body: &mut Body) -> Result<Bytes, ApiError> {
+    let start = Instant::now();
+    let bytes = body::read(body).await?;
+    if start.elapsed() >= SLOW_BODY {
+        Box::pin(permit.confirm_at(registry.applied_revision())).await?;
+    }
+    Ok(bytes)
 }
 
 /// Builds the response of a review. Indentation can make it many times larger than `bytes`.
@@ -339,7 +355,7 @@ async fn delete_options(
     asked: &Asked<'_>,
     body: &mut Body,
 ) -> Result<(DeleteOptions, bool), ApiError> {
-    let body = body::read(body).await?;
+    let body = read_permitted(registry, &asked.permit, body).await?;
     let sent: Option<SentOptions> = if body.is_empty() {
         None
     } else {

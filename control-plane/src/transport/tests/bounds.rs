@@ -327,6 +327,8 @@ async fn the_body_of_a_stranger_is_limited_and_arrives_in_time() {
     let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
     let stranger = channel(&server.client(None)).await;
     assert_eq!(status_of(&stranger, check()).await, Code::DeadlineExceeded);
+    let admin = channel(&server.admin()).await;
+    assert_eq!(status_of(&admin, check()).await, Code::DeadlineExceeded);
     let bounds = Bounds {
         port_bytes: crate::limits::STRANGER_HEAD_BYTES,
         ..Bounds::default()

@@ -11,7 +11,7 @@ use super::{
     attackers::{Caller, cluster, token_of},
     *,
 };
-use crate::limits::{USER_VALIDITY_DEFAULT, scaled::POD_STREAMS};
+use crate::limits::{SLOW_BODY, USER_VALIDITY_DEFAULT, scaled::POD_STREAMS};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const POD: &str = "/api/v1/namespaces/shop/pods/busy";
@@ -44,13 +44,17 @@ async fn open_path(server: &TestServer, target: &str, headers: &str, code: u16) 
     let mut stream = connect(server, Some(&ann())).await;
     let request = format!("GET {target} HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).await.expect("sent");
+    expect_head(&mut stream, target, code).await;
+    stream
+}
+
+async fn expect_head(stream: &mut TlsStream<TcpStream>, target: &str, code: u16) {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.expect("a response"));
     }
     let head = String::from_utf8_lossy(&head);
     assert!(head.starts_with(&format!("HTTP/1.1 {code} ")), "{target}: {head}");
-    stream
 }
 
 /// Serves the beginning of a response to one client, and never its end. Returns the port.
@@ -230,4 +234,20 @@ async fn images_need_the_proxy_of_a_node_and_policies_see_each_proxy() {
     timeout(PATIENCE, denied).await.expect("the policy applies");
     let refusal = import(Profile::admin()).await;
     assert!(refusal.contains("closed path"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_withheld_body_does_not_keep_its_permission() {
+    let server = cluster().await;
+    let mut stream = connect(&server, Some(&ann())).await;
+    let head = "DELETE /api/v1/namespaces/shop/secrets/key HTTP/1.1\r\nhost: localhost\r\nexpect: 100-continue\r\n\
+                content-type: application/json\r\ncontent-length: 2\r\n\r\n";
+    stream.write_all(head.as_bytes()).await.expect("sent");
+    expect_head(&mut stream, "the head", 100).await;
+    unbind_ann(&server).await;
+    tokio::time::pause();
+    tokio::time::advance(SLOW_BODY).await;
+    tokio::time::resume();
+    stream.write_all(b"{}").await.expect("sent");
+    expect_head(&mut stream, "the body", 403).await;
 }

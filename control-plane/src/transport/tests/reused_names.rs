@@ -84,4 +84,17 @@ async fn a_new_tenant_reads_no_secret_of_the_former_one() {
         let history = resources.history(request).await.expect("permitted").into_inner();
         assert_eq!(history.versions.len(), versions);
     }
+
+    // The tenant's binding stays if its namespace is finalized by force.
+    for (line, body) in [
+        (format!("DELETE {BANK}"), json!({})),
+        (format!("PUT {BANK}/finalize"), named("bank")),
+    ] {
+        assert_eq!(
+            Caller::certified(Profile::admin()).ask(&server, &line, &body).await.0,
+            200
+        );
+    }
+    let line = format!("GET {BANK}/secrets?resourceVersion={former}&resourceVersionMatch=Exact");
+    assert_eq!(Caller::certified(ann()).ask(&server, &line, &json!({})).await.0, 410);
 }
