@@ -140,6 +140,10 @@ fn bound(current: &Stored, placement: &Placement<'_>, now: &Time) -> Result<Admi
         let why = format!("pod {name} is already assigned to node \"{}\"", spec.node_name);
         return Err(ApiError::conflict(info, name, why));
     }
+    if !spec.scheduling_gates.is_empty() {
+        let why = format!("pod {name} has non-empty .spec.schedulingGates");
+        return Err(ApiError::conflict(info, name, why));
+    }
     (*node).clone_into(&mut spec.node_name);
     let status = pod.status.get_or_insert_default();
     status.nominated_node_name.clear();

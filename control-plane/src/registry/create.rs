@@ -21,7 +21,8 @@ use trireme_store::kv::{
 
 use super::{
     Registry, Stored, at_revision, charge::add_charges, claims::add_claims, conversion::is_converted_for_store,
-    object_range, policy::Accounts, put, reviewer::Reviewer, stored::encode, working_memory,
+    object_range, own_writes::require_own_record, policy::Accounts, put, reviewer::Reviewer, stored::encode,
+    working_memory,
 };
 use crate::{
     admission::{
@@ -89,6 +90,8 @@ impl Registry {
         let mut decoded = self.owned_by_own_node(permit, decoded).await?;
         if let Some(reviewer) = &reviewer {
             decoded = self.mutate_new(permit, reviewer, decoded, &context).await?;
+            // A node would get the Secrets that a webhook adds to its mirror pod (I6).
+            require_own_record(permit, decoded.object())?;
         }
         // Creates that charge the same quota would conflict, so this server runs them one after the other.
         // They do not wait for each other's webhooks.

@@ -267,7 +267,9 @@ impl Registry {
 fn is_reviewed(permit: &Permit, operation: Operation, info: &KindInfo, part: Subresource) -> bool {
     let is_possible = match (permit.request_info(), permit.identity().role()) {
         (Some(_), Role::Admin | Role::User | Role::Anonymous) => true,
-        (Some(_), Role::Server | Role::Node | Role::System) => false,
+        // A mirror pod can join a service. Its static pod runs without it.
+        (Some(_), Role::Node) => operation == Operation::Create && (info.group, info.plural) == ("", "pods"),
+        (Some(_), Role::Server | Role::System) => false,
         (None, _) if part == Subresource::Scale => permit.is_system(),
         (None, Role::System) if operation == Operation::Delete => permit.identity().name() == garbage_collector::NAME,
         (None, _) => permit.is_system() && operation == Operation::Create && is_from_template(info),

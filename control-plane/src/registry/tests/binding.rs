@@ -1,7 +1,7 @@
 //! Tests binding: at most once (invariant I4), only this pod, and no pod that is ending.
 
 use trireme_logic::testing::{labels, mk_node};
-use trireme_proto::api::core::v1::{Binding, ObjectReference};
+use trireme_proto::api::core::v1::{Binding, ObjectReference, PodSchedulingGate};
 
 use super::*;
 use crate::registry::DeleteOptions;
@@ -61,6 +61,13 @@ async fn what_must_not_be_bound_is_not() {
     let harness = Harness::new().await;
     let bind = async |name: &str, uid: &str| harness.registry.bind(&system(), &in_default(name), uid, "n1").await;
     assert_eq!(reason(bind("missing", "").await), Reason::NotFound);
+
+    let mut gated = mk_pod("gated");
+    gated.spec.get_or_insert_default().scheduling_gates = vec![PodSchedulingGate {
+        name: "wait".to_owned(),
+    }];
+    harness.create(gated).await.expect("created");
+    assert_eq!(reason(bind("gated", "").await), Reason::Conflict);
 
     harness.create(mk_pod("web")).await.expect("created");
     assert_eq!(reason(bind("web", "another-uid").await), Reason::Conflict);

@@ -271,3 +271,37 @@ async fn a_policy_sees_a_generated_name() {
     pod.metadata.get_or_insert_default().generate_name = "web-".into();
     harness.create(pod).await.expect("allowed");
 }
+
+#[tokio::test]
+async fn policies_see_mirror_pods_and_give_them_no_secret() {
+    let harness = Harness::new().await;
+    let patch = "[JSONPatch{op: 'add', path: '/spec/imagePullSecrets', value: [{'name': 'key'}]}]";
+    let policy: MutatingAdmissionPolicy = serde_json::from_value(json!({"metadata": {"name": "pull"}, "spec": {
+        "matchConstraints": new_pods(),
+        "matchConditions": [{"name": "one", "expression": "object.metadata.name == 'changed'"}],
+        "reinvocationPolicy": "Never",
+        "mutations": [{"patchType": "JSONPatch", "jsonPatch": {"expression": patch}}],
+    }}))
+    .expect("a policy");
+    let binding = json!({"metadata": {"name": "all"}, "spec": {"policyName": "pull"}});
+    let binding: MutatingAdmissionPolicyBinding = serde_json::from_value(binding).expect("a binding");
+    harness.create(policy).await.expect("created");
+    harness.create(binding).await.expect("created");
+    harness
+        .create(trireme_logic::testing::mk_node("n1"))
+        .await
+        .expect("created");
+    until(|| harness.registry.waits_for_webhooks(&mk_pod("web"))).await;
+
+    let permit = request(Subject::Node("n1".to_owned()), Verb::Create, "pods", "default", "");
+    for (name, refusal) in [("plain", None), ("changed", Some(Reason::Forbidden))] {
+        let mut pod = mk_pod(name);
+        pod.metadata.get_or_insert_default().annotations = labels(&[("kubernetes.io/config.mirror", "1")]);
+        pod.spec.get_or_insert_default().node_name = "n1".to_owned();
+        let created = harness
+            .registry
+            .create(&permit, Decoded::internal(Box::new(pod)), false)
+            .await;
+        assert_eq!(created.as_ref().err().map(ApiError::reason), refusal, "{created:?}");
+    }
+}
