@@ -15,18 +15,29 @@ const MOUNTINFO_PATH: usize = 4;
 /// # Errors
 /// Fails if something is still mounted. Do not delete the directory then.
 pub(crate) fn unmount_below(directory: &Path) -> io::Result<()> {
+    unmount_except(directory, None)
+}
+
+/// Does the same, but leaves the mounts at and below `kept`.
+pub(crate) fn unmount_except(directory: &Path, kept: Option<&Path>) -> io::Result<()> {
     let directory = match directory.canonicalize() {
         Ok(directory) => directory,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
     };
+    let kept = kept.and_then(|kept| kept.canonicalize().ok());
+    let mounted = || {
+        let mut paths = below(&directory)?;
+        paths.retain(|path| kept.as_ref().is_none_or(|kept| !path.starts_with(kept)));
+        io::Result::Ok(paths)
+    };
     let mut outcome = Ok(());
-    for path in below(&directory)?.into_iter().rev() {
+    for path in mounted()?.into_iter().rev() {
         // Processes that use the mount keep it; it only disappears from the directory.
         let unmounted = umount2(&path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
         outcome = unmounted.map_err(|error| (path, error)).and(outcome);
     }
-    match (below(&directory)?.first(), outcome) {
+    match (mounted()?.first(), outcome) {
         (None, _) => Ok(()),
         (Some(_), Err((path, error))) => {
             let message = format!("cannot unmount {}: {error}", path.display());

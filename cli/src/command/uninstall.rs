@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use trireme_node_agent::{AgentConfig, LOGIND_CONFIGURATION, mounts_below};
+use trireme_node_agent::{AgentConfig, LOGIND_CONFIGURATION};
 use trireme_proto::v1::{Member, StatusResponse};
 
 use crate::args;
@@ -13,7 +13,7 @@ use crate::command::server::identity_in;
 use crate::config_file::flags::{failure_in, parse_alone};
 use crate::config_file::{ConfigFile, DEFAULT_PATH, Daemon, edit};
 use crate::exit::{Exit, Failure};
-use crate::install::delete::delete;
+use crate::install::delete::delete_data;
 use crate::install::removal::{Installed, Standing, VOLUMES, contents, describe};
 use crate::install::target::Target;
 use crate::install::unit::{PACKAGED_UNITS, UNITS};
@@ -193,24 +193,6 @@ fn require_unused(data_dir: &Path) -> Result<()> {
         return Err(Failure::new(Exit::Local, message)
             .help("stop it, and run the command again")
             .into());
-    }
-    Ok(())
-}
-
-/// Deletes an entry of a data directory, and tells if something is mounted there.
-fn delete_data(path: &Path) -> std::io::Result<()> {
-    let Some((parent, name)) = path.parent().zip(path.file_name()) else {
-        return Ok(());
-    };
-    // The kernel's table has no symbolic links.
-    let parent = parent.canonicalize()?;
-    let place = parent.join(name);
-    delete(&place, &mounts_below(&parent)?)?;
-    if place.exists() {
-        warn(format!(
-            "{} stays, because another file system is mounted there",
-            path.display()
-        ));
     }
     Ok(())
 }

@@ -3,8 +3,30 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use trireme_node_agent::mounts_below;
+
+use crate::output::warn;
+
+/// Deletes an entry of a data directory, and tells if something is mounted there.
+pub(crate) fn delete_data(path: &Path) -> io::Result<()> {
+    let Some((parent, name)) = path.parent().zip(path.file_name()) else {
+        return Ok(());
+    };
+    // The kernel's table has no symbolic links.
+    let parent = parent.canonicalize()?;
+    let place = parent.join(name);
+    delete(&place, &mounts_below(&parent)?)?;
+    if place.exists() {
+        warn(format!(
+            "{} stays, because another file system is mounted there",
+            path.display()
+        ));
+    }
+    Ok(())
+}
+
 /// Deletes a file or a tree. Mounted directories stay with their content, and so do the directories above them.
-pub(crate) fn delete(path: &Path, mounts: &[PathBuf]) -> io::Result<()> {
+fn delete(path: &Path, mounts: &[PathBuf]) -> io::Result<()> {
     if mounts.iter().any(|mount| mount == path) {
         return Ok(());
     }

@@ -6,6 +6,7 @@ use trireme_node_agent::AgentConfig;
 
 use crate::command::agent::choose;
 use crate::exit::{Exit, Failure};
+use crate::install::delete::delete_data;
 use crate::limits;
 use crate::local::layout::Layout;
 use crate::local::plan::Plan;
@@ -111,13 +112,9 @@ fn delete(layout: &Layout) -> Result<()> {
     let folders = ["servers", "agents", "logs", "run"].map(|name| layout.root().join(name));
     // Delete the plan last: without it, a second `down --wipe` would find nothing to delete.
     let files = [layout.kubeconfig(), layout.etcd_endpoints()];
-    let folders = folders.iter().map(|path| (path, std::fs::remove_dir_all(path)));
-    let files = files.iter().map(|path| (path, std::fs::remove_file(path)));
     let mut failures = Vec::new();
-    for (path, deleted) in folders.chain(files) {
-        if let Err(error) = deleted
-            && error.kind() != std::io::ErrorKind::NotFound
-        {
+    for path in folders.iter().chain(&files) {
+        if let Err(error) = delete_data(path) {
             failures.push(format!("{}: {error}", path.display()));
         }
     }

@@ -1,17 +1,21 @@
 //! Creates the objects that every cluster needs.
 
 use trireme_logic::{
-    kinds::priority_class::SYSTEM_PRIORITY_CLASSES, network::settings, object::Object, storage::local_path,
+    kinds::priority_class::SYSTEM_PRIORITY_CLASSES,
+    network::settings,
+    object::{Object, ObjectKey},
+    storage::local_path,
 };
 use trireme_proto::api::{
     core::v1::{ConfigMap, Namespace},
     meta::v1::ObjectMeta,
     scheduling::v1::PriorityClass,
 };
+use trireme_store::kv::Consistency;
 
 use super::Registry;
 use crate::{
-    admission::Decoded,
+    admission::{Decoded, ops_of},
     auth::Permit,
     status::{ApiError, Reason},
 };
@@ -39,6 +43,16 @@ impl Registry {
                 ..Namespace::default()
             }));
         }
+        // An administrator can delete the storage class. The priority classes come after it, and so show that it was created.
+        let later = ObjectKey::new("", SYSTEM_PRIORITY_CLASSES[0].name);
+        let classes = ops_of("scheduling.k8s.io", "priorityclasses");
+        if self
+            .read_one(classes, &later, Consistency::Linearizable)
+            .await?
+            .is_none()
+        {
+            objects.push(Box::new(local_path::storage_class()));
+        }
         for class in SYSTEM_PRIORITY_CLASSES {
             objects.push(Box::new(PriorityClass {
                 metadata: metadata(class.name),
@@ -47,7 +61,6 @@ impl Registry {
                 ..PriorityClass::default()
             }));
         }
-        objects.push(Box::new(local_path::storage_class()));
         for object in objects {
             match self.create(&permit, Decoded::internal(object), false).await {
                 Ok(_) => {}

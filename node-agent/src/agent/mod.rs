@@ -598,9 +598,11 @@ pub async fn teardown(config: &AgentConfig) -> Result<(), AgentError> {
             let _ = plugin_directories(config, &layout).uninstall();
         }
     }
-    // The caller may delete the data directory next, so nothing may be mounted in it.
+    // The caller may delete the data directory next. A disk for persistent volumes is the administrator's, and stays.
     let unmounted = unmount_below(layout.kubelet().root());
-    unmounted.and_then(|()| unmount_below(layout.root())).map_err(unusable)
+    unmounted
+        .and_then(|()| crate::mounts::unmount_except(layout.root(), Some(&layout.volumes())))
+        .map_err(unusable)
 }
 
 /// Removes all sandboxes in parallel. Continues after a failure.

@@ -198,6 +198,10 @@ pub(crate) fn remove(layout: &Layout, volume: &PersistentVolume) -> io::Result<(
         return Err(io::Error::other("the volume is not a directory of this agent"));
     }
     let directory = own_directory(layout, volume)?;
+    // An administrator has moved the data to another disk. That stays mounted, with the data.
+    if directory.is_symlink() {
+        return std::fs::remove_file(directory);
+    }
     unmount_below(&directory)?;
     remove_tree(&directory)
 }
@@ -390,6 +394,8 @@ mod tests {
             assert!(remove(&layout, &own(bad)).is_err(), "{bad:?}");
         }
         assert!(remove(&layout, &mk_volume("a", "a", host(kept.to_str().unwrap()))).is_err());
+        std::os::unix::fs::symlink(&kept, layout.volumes().join("moved")).unwrap();
+        remove(&layout, &own("/moved")).unwrap();
         // The path says where the directory was when the volume was made.
         remove(&layout, &own(kept.to_str().unwrap())).unwrap();
         assert!(kept.join("file").exists() && layout.volumes().join("pvc-1/file").exists());

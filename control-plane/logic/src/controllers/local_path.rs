@@ -112,7 +112,7 @@ fn provision(world: &World, claim: &PersistentVolumeClaim) -> Outcome {
 fn reclaim(world: &World, volume: &PersistentVolume) -> Outcome {
     let mut outcome = Outcome::default();
     let meta = metadata_of(volume);
-    let is_kept = storage::volume_spec(volume).persistent_volume_reclaim_policy != "Delete";
+    let is_kept = storage::keeps_data(volume);
     if !owners::is_terminating(volume) {
         if storage::volume_phase(volume) == "Released" && !is_kept && is_abandoned(world, volume) {
             outcome.writes.push(Write::delete(volume));

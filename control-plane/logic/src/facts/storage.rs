@@ -210,6 +210,20 @@ pub fn finish_expansion(claim: &mut PersistentVolumeClaim, size: Quantity) {
     status.capacity.insert(STORAGE.to_owned(), size);
 }
 
+/// True if the volume's data outlives the volume. The policy `Delete` concerns only data that a claim has released.
+pub(crate) fn keeps_data(volume: &PersistentVolume) -> bool {
+    volume_spec(volume).persistent_volume_reclaim_policy != "Delete" || volume_phase(volume) == "Available"
+        // A renamed copy still names the directory of the original.
+        || directory_owner(volume).is_some_and(|owner| owner != metadata_of(volume).name)
+}
+
+/// Returns the name of the volume that a local directory was made for.
+fn directory_owner(volume: &PersistentVolume) -> Option<&str> {
+    let source = volume_spec(volume).persistent_volume_source.as_ref()?;
+    let (_, directory) = source.host_path.as_ref()?.path.rsplit_once('/')?;
+    Some(directory.split_once('_')?.0)
+}
+
 /// Returns the node whose agent must remove the volume's directory.
 ///
 /// That is only so if the volume is deleted, no claim can use it any more, and its policy is not to keep the data.
@@ -220,7 +234,7 @@ pub fn node_to_remove_from(volume: &PersistentVolume) -> Option<&str> {
         && has(LOCAL_VOLUME_DIRECTORY)
         && !has(VOLUME_PROTECTION)
         && volume_phase(volume) != "Bound"
-        && volume_spec(volume).persistent_volume_reclaim_policy == "Delete";
+        && !keeps_data(volume);
     let node = meta.annotations.get(LOCAL_VOLUME_NODE).filter(|_| is_over)?;
     Some(node)
 }
@@ -258,7 +272,7 @@ mod tests {
                 "annotations": {LOCAL_VOLUME_NODE: "n1"},
                 "finalizers": [LOCAL_VOLUME_DIRECTORY],
             },
-            "spec": {"persistentVolumeReclaimPolicy": "Delete"},
+            "spec": {"persistentVolumeReclaimPolicy": "Delete", "hostPath": {"path": "/my_data/pvc-1_shop_db"}},
             "status": {"phase": "Released"},
         }))
         .expect("a volume")
@@ -266,7 +280,13 @@ mod tests {
         assert_eq!(node_to_remove_from(&volume), None, "it is not deleted");
         volume.metadata.get_or_insert_default().deletion_timestamp = Some(Time::default());
         assert_eq!(node_to_remove_from(&volume), Some("n1"));
-        let changes: [(&str, Change); 3] = [
+        let changes: [(&str, Change); 5] = [
+            ("it is a copy", |volume| {
+                volume.metadata.get_or_insert_default().name = "copy".into();
+            }),
+            ("no claim has released it", |volume| {
+                volume.status.get_or_insert_default().phase = "Available".into();
+            }),
             ("a claim uses it", |volume| {
                 volume
                     .metadata

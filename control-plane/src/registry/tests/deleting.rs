@@ -404,3 +404,14 @@ async fn grace_has_bounds() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_deleted_storage_class_does_not_return_with_a_restart() {
+    let harness = Harness::new().await;
+    let (group, plural, key) = ("storage.k8s.io", "storageclasses", ObjectKey::new("", "local-path"));
+    let (permit, options) = (system(), DeleteOptions::default());
+    let deleted = harness.registry.delete(&permit, ops_of(group, plural), &key, &options);
+    deleted.await.expect("deleted");
+    harness.registry.bootstrap().await.expect("a server starts");
+    assert_eq!(reason(harness.get(group, plural, &key).await), Reason::NotFound);
+}
