@@ -339,6 +339,11 @@ fn pods_of_different_nodes_reach_each_other() {
             near.command("ip route show 10.1.1.0/24").contains("dev trireme-vxlan")
                 && !near.command("ip address show dev trireme-vxlan").contains("10.1.1.0")
         });
+        tell(&networks[0], 4, &[("near", addresses[0], "10.1.5.0/24")]);
+        wait("the tunnel has lost the address of a range that no node has", || {
+            let shown = near.command("ip address show dev trireme-vxlan");
+            shown.contains("10.1.5.0") && !shown.contains("10.1.4.0")
+        });
         drop(agents);
         near.run(|| PodNetwork::remove("node")).unwrap();
         assert!(!near.command("ip link").contains("trireme-vxlan"));

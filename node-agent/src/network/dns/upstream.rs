@@ -1,6 +1,6 @@
 //! The host's name servers, which know all names that are not the cluster's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -12,7 +12,7 @@ use domain::rdata::{A, Aaaa};
 use nix::net::if_::if_nametoindex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::cache::{Cache, ID_BYTES};
 use super::zone::Record;
@@ -33,8 +33,10 @@ pub(crate) struct Upstream {
 #[derive(Debug, Default)]
 struct Memory {
     answers: Cache,
-    /// Name servers that did not answer, and when.
+    /// Name servers that failed a health check, and when.
     silent: BTreeMap<SocketAddr, Instant>,
+    /// Name servers with a running health check.
+    checked: BTreeSet<SocketAddr>,
 }
 
 impl Memory {
@@ -77,7 +79,7 @@ impl Upstream {
                 now + limits::DNS_UPSTREAM_TIMEOUT
             };
             let Ok(Ok(response)) = timeout_at(until, exchange(server, query, is_udp)).await else {
-                self.memory().silent.insert(server, Instant::now());
+                tokio::spawn(self.clone().check_health(server));
                 continue;
             };
             self.memory().silent.remove(&server);
@@ -94,6 +96,24 @@ impl Upstream {
             return Some(response);
         }
         failure
+    }
+
+    /// Asks for the servers of the root zone, as the plugin `forward` of CoreDNS does. Any response counts.
+    ///
+    /// An unanswered query of a pod proves nothing, because the pod can choose a name whose own servers are silent.
+    async fn check_health(self, server: SocketAddr) {
+        let Some(query) = compose(".", Rtype::NS) else {
+            return;
+        };
+        if !self.memory().checked.insert(server) {
+            return;
+        }
+        let response = timeout(limits::DNS_UPSTREAM_TIMEOUT, exchange(server, &query, true)).await;
+        let mut memory = self.memory();
+        memory.checked.remove(&server);
+        if !matches!(response, Ok(Ok(_))) {
+            memory.silent.insert(server, Instant::now());
+        }
     }
 
     /// The addresses of a name outside of the cluster, for an alias to it, and whether there is no such name. `None` if no name
@@ -272,17 +292,36 @@ fn name_servers_can_be_on_one_link() {
 async fn a_pod_does_not_choose_the_id_that_the_name_server_sees() {
     let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let query = compose("a.example", Rtype::A).unwrap();
-    let mut ids = std::collections::BTreeSet::new();
+    let mut ids = BTreeSet::new();
     for _ in 0..8 {
-        let serve = async {
-            let mut message = [0; 512];
-            let (length, client) = server.recv_from(&mut message).await.unwrap();
-            ids.insert(message[..ID_BYTES].to_vec());
-            message[2] |= 0x80;
-            server.send_to(&message[..length], client).await.unwrap();
-        };
-        let (response, ()) = tokio::join!(exchange(server.local_addr().unwrap(), &query, true), serve);
+        let (response, id) = tokio::join!(
+            exchange(server.local_addr().unwrap(), &query, true),
+            answer_once(&server)
+        );
+        ids.insert(id);
         assert!(is_response_to(&query, &response.unwrap()));
     }
     assert!(ids.len() > 1, "{ids:?}");
+}
+
+/// Answers one query without records, and returns its id.
+#[cfg(test)]
+async fn answer_once(server: &UdpSocket) -> Vec<u8> {
+    let mut message = [0; 512];
+    let (length, client) = server.recv_from(&mut message).await.unwrap();
+    message[2] |= 0x80;
+    server.send_to(&message[..length], client).await.unwrap();
+    message[..ID_BYTES].to_vec()
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn a_name_server_is_silent_only_if_it_fails_its_health_check() {
+    let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let (upstream, address) = (Upstream::default(), server.local_addr().unwrap());
+    tokio::join!(upstream.clone().check_health(address), answer_once(&server));
+    assert!(upstream.memory().silent.is_empty());
+    drop(server);
+    upstream.clone().check_health(address).await;
+    assert!(upstream.memory().silent.contains_key(&address));
 }

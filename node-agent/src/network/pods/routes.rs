@@ -86,6 +86,8 @@ pub(super) struct Routes {
     settings: TunnelSettings,
     metric: u32,
     plans: BTreeMap<String, PeerPlan>,
+    /// Other nodes on this machine. They share the tunnel's interface.
+    local_nodes: BTreeSet<String>,
     /// Refuse packets to addresses of this node which no pod has. Otherwise those to a pod that has ended would leave by the
     /// default route.
     refusals: BTreeSet<Entry>,
@@ -148,6 +150,7 @@ impl Routes {
             .find_map(|address| address.parse::<IpAddr>().ok());
         if changes.all {
             self.plans.clear();
+            self.local_nodes.clear();
             // A reload of the machine's settings can switch it off.
             if let Err(error) = enable_forwarding(&own_ranges) {
                 problems.insert(format!("IP forwarding cannot be enabled: {error}; set it by sysctl"));
@@ -155,6 +158,7 @@ impl Routes {
             problems.extend(taken_ranges(&changes.settings, &host));
         }
         for (name, node) in changes.others {
+            self.local_nodes.remove(&name);
             let plan = match (node, own) {
                 (Some(node), Some(own)) => self.plan(&mut kernel, &node, own, &host, &mut problems)?,
                 _ => PeerPlan::default(),
@@ -178,7 +182,7 @@ impl Routes {
                     for range in &own_ranges {
                         kernel.add_address(tunnel, range.first())?;
                     }
-                    self.remove_former_addresses(&mut kernel, tunnel, &addresses)?;
+                    self.remove_former_addresses(&mut kernel, tunnel, &addresses, &own_ranges)?;
                     Some(tunnel)
                 }
                 Err(error) => {
@@ -224,7 +228,7 @@ impl Routes {
     }
 
     fn plan(
-        &self,
+        &mut self,
         kernel: &mut Kernel,
         node: &NetworkNode,
         own: IpAddr,
@@ -243,6 +247,9 @@ impl Routes {
             }
         }
         let is_here = peer.paths.iter().any(|(_, path)| path.kind == PathKind::Local);
+        if is_here {
+            self.local_nodes.insert(node.name.clone());
+        }
         for range in ranges(node) {
             match host.iter().find(|address| range.contains(**address) && !is_here) {
                 Some(address) => {
@@ -264,10 +271,25 @@ impl Routes {
         Ok(plan)
     }
 
-    /// Removes the tunnel's addresses from ranges that other nodes have now: this node would take their packets for its own.
-    fn remove_former_addresses(&self, kernel: &mut Kernel, tunnel: u32, addresses: &[(u32, IpAddr)]) -> io::Result<()> {
+    /// Removes the tunnel's addresses from this node's former ranges. The host would send from them, and would take the packets of
+    /// their next node for its own.
+    fn remove_former_addresses(
+        &self,
+        kernel: &mut Kernel,
+        tunnel: u32,
+        addresses: &[(u32, IpAddr)],
+        own_ranges: &[AddressRange],
+    ) -> io::Result<()> {
+        let is_replaced = |address: IpAddr| {
+            let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
+            let range = own_ranges
+                .iter()
+                .find(|range| range.first().is_ipv6() == address.is_ipv6());
+            self.local_nodes.is_empty() && !is_link_local && range.is_some_and(|range| !range.contains(address))
+        };
+        let is_taken = |address| self.plans.values().any(|plan| plan.tunnels_to(address));
         let own = addresses.iter().filter(|(index, _)| *index == tunnel);
-        let mut former = own.filter(|(_, address)| self.plans.values().any(|plan| plan.tunnels_to(*address)));
+        let mut former = own.filter(|(_, address)| is_replaced(*address) || is_taken(*address));
         former.try_for_each(|(_, address)| kernel.remove_address(tunnel, *address))
     }
 
