@@ -318,6 +318,8 @@ pub(crate) const EXPANDED_PATH_MAX_BYTES: usize = 4096;
 pub(crate) const NESTED_MOUNT_DEPTH_MAX: usize = 12;
 /// Maximum size of the files that the agent writes into the volumes of one pod, in bytes.
 pub(crate) const VOLUME_FILES_MAX_BYTES: usize = 256 * 1024 * 1024;
+/// Maximum number of parts in the path of such a file. The time to make its directories grows with the square.
+pub(crate) const VOLUME_PATH_DEPTH_MAX: usize = 32;
 /// Maximum size of the contents of these files in one volume, in bytes. Each concurrent start can take this much memory.
 pub(crate) const VOLUME_CONTENTS_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum size of the annotations that the runtime gets with a sandbox, in bytes. It repeats them in its list of all sandboxes, and
@@ -341,6 +343,20 @@ pub(crate) const MEMORY_FILES_MIN_BYTES: usize = 1024 * 1024;
 pub(crate) const POD_TOKENS_MAX: usize = 128;
 /// Maximum size of the pull secrets of one pod that are read, in bytes.
 pub(crate) const PULL_SECRETS_MAX_BYTES: usize = 2 * 1024 * 1024;
+/// Maximum number of objects and arrays in their JSON. Each takes about 100 bytes when it is decoded.
+pub(crate) const PULL_SECRETS_ENTRIES_MAX: usize = 4_096;
+/// Maximum number of credentials that are tried for one image.
+pub(crate) const PULL_CREDENTIALS_MAX: usize = 64;
+/// Maximum size of these credentials together, in bytes. A pull keeps them while it waits.
+pub(crate) const PULL_CREDENTIALS_MAX_BYTES: usize = 64 * 1024;
+/// Rules with which the existing connections between two namespaces are compared after a change of policies. Further connections stay.
+pub(crate) const FLOW_REVIEW_RULES_MAX: usize = 4_000_000;
+/// Maximum size of the path and the headers of an HTTP probe or hook, in bytes.
+pub(crate) const PROBE_REQUEST_MAX_BYTES: usize = 16 << 10;
+/// Reads of a probe's response that follow each other at once.
+pub(crate) const PROBE_QUICK_READS_MAX: usize = 16;
+/// Pause before each further read, so that a response in single bytes is not parsed again for each of them.
+pub(crate) const PROBE_READ_PAUSE: Duration = Duration::from_millis(20);
 /// Maximum size of the files in which a container's variables are looked up, in bytes. A file counts for each variable.
 pub(crate) const ENV_FILES_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum size of a file from which environment variables are read, in bytes.
@@ -436,6 +452,12 @@ pub(crate) const CONNECTION_BLOCK_SECONDS: u32 = 30;
 pub(crate) const NETWORK_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum number of the kernel's rules for the network policies of one namespace on one node, in each address family.
 pub(crate) const POLICY_RULES_PER_NAMESPACE_MAX: usize = 50_000;
+/// Number of their rules that did not fit, from which no further one is tried.
+pub(crate) const POLICY_REFUSED_RULES_MAX: usize = 1_000;
+/// Maximum size in bytes of their names and pod selectors. The agent compares these with each pod of the namespace.
+pub(crate) const POLICY_SELECTORS_MAX_BYTES: usize = 1 << 20;
+/// Smallest size in bytes that is counted for one policy.
+pub(crate) const POLICY_SELECTOR_MIN_BYTES: usize = 128;
 /// Maximum number of the kernel's sets for them. The kernel searches a table's sets one by one for each rule that it is given.
 pub(crate) const POLICY_SETS_PER_NAMESPACE_MAX: usize = 2_048;
 /// Maximum number of the kernel's entries for the services of one namespace on one node.

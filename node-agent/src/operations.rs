@@ -21,7 +21,6 @@ use crate::network::state::SharedNetwork;
 use crate::paths::Layout;
 use crate::plugins::Plugins;
 use crate::plugins::csi::MountOrder;
-use crate::pod::env::Context;
 use crate::pod::spec::spec_of;
 use crate::pod::{NodeFacts, Operation, References, dns, hosts};
 use crate::runtime::{PodIdentity, Runtime, RuntimeError, SandboxConfig};
@@ -76,10 +75,20 @@ pub(crate) struct Order {
     pub(crate) turn: SaveTurn,
     pub(crate) operation: Option<Operation>,
     pub(crate) pod: Option<Arc<Pod>>,
-    pub(crate) references: Arc<References>,
+    pub(crate) references: tokio::sync::watch::Receiver<Arc<References>>,
     pub(crate) pod_addresses: Vec<IpAddr>,
+    /// Resources that running containers still have during a resize.
+    pub(crate) outdated: crate::pod::resize::Grants,
     /// Containers that may have to be stopped.
     pub(crate) targets: Targets,
+}
+
+impl Order {
+    /// Returns the current objects that pods name. Do not keep them during a wait that a pod controls, such as a hook or a pull: each
+    /// waiting operation would keep another version of all ConfigMaps and Secrets.
+    fn references(&self) -> Arc<References> {
+        Arc::clone(&self.references.borrow())
+    }
 }
 
 /// Turn of a pod's journal to be saved. Operations of one pod save it at the same time, and an older state must not replace a newer
@@ -178,6 +187,12 @@ impl OperationContext {
     }
 
     async fn execute(&self, order: Order) -> OrderOutcome {
+        // After the wait for a permit, this could undo a later resize.
+        if matches!(order.operation, Some(Operation::RunContainer { .. }))
+            && let Err(error) = self.update_group(&order).await
+        {
+            tracing::warn!(pod = %order.identity, %error, "cannot resize the pod's control group");
+        }
         let permit = self
             .permits
             .for_operation(&order.identity.namespace, order.operation.as_ref())
@@ -412,7 +427,8 @@ impl OperationContext {
         drop(permit);
         let Some(pod) = &order.pod else { return Ok(()) };
         for volume in &spec_of(pod).volumes {
-            if let Some(export) = NfsMount::of(&order.references, &self.layout, &order.identity, volume) {
+            let export = NfsMount::of(&order.references(), &self.layout, &order.identity, volume);
+            if let Some(export) = export {
                 let mounted = export.mount().await;
                 mounted.map_err(|error| failure("FailedMount", format!("volume {:?}: {error}", volume.name)))?;
             }
@@ -420,7 +436,7 @@ impl OperationContext {
         let mounts = MountOrder {
             pod,
             identity: &order.identity,
-            references: &order.references,
+            references: &order.references(),
             node: &self.node,
             tokens: &self.tokens,
             events: &self.events,
@@ -455,14 +471,13 @@ impl OperationContext {
         let tokens = tokens.map_err(|message| failure("FailedMount", message))?;
         let prepared = tokio::task::spawn_blocking(move || {
             let Some(pod) = &order.pod else { return Ok(()) };
-            let context = Context {
+            let sources = volume::Sources {
                 pod,
-                references: &order.references,
+                references: &|| order.references(),
                 node: &node,
                 pod_addresses: &order.pod_addresses,
-                at_start: None,
             };
-            volume::prepare(&context, &tokens, &layout, &order.identity.uid).map_err(|error| crate::error_chain(&error))
+            volume::prepare(&sources, &tokens, &layout, &order.identity.uid).map_err(|error| crate::error_chain(&error))
         });
         prepared
             .await

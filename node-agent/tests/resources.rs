@@ -12,7 +12,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use trireme_node_agent::{AgentConfig, AgentError, RuntimeChoice, teardown};
 use trireme_proto::api::core::v1::{
-    EmptyDirVolumeSource, ImageVolumeSource, Pod, PodStatus, ResourceRequirements, Volume, VolumeMount, VolumeSource,
+    ContainerResizePolicy, EmptyDirVolumeSource, ImageVolumeSource, Pod, PodStatus, ResourceRequirements, Volume,
+    VolumeMount, VolumeSource,
 };
 use trireme_proto::api::meta::v1::Quantity;
 use trireme_proto::v1::LogsRequest;
@@ -510,6 +511,29 @@ async fn a_data_directory_cannot_move_while_its_pods_run() {
         let run = trireme_node_agent::run(moved, CancellationToken::new());
         let outcome = tokio::time::timeout(crate::support::DEADLINE, run).await;
         assert!(matches!(outcome, Ok(Err(AgentError::Moved { .. }))), "{outcome:?}");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_container_that_restarts_for_a_resize_changes_the_limit_of_its_pod() {
+    on_containerd(|cluster, config| async move {
+        let agent = Agent::start(&config);
+        for (generation, mebibytes) in (1..).zip([64_u64, 128, 32]) {
+            let memory = format!("{mebibytes}Mi");
+            let mut web = with_memory(pod("web", "Always", &[]), &memory);
+            web.metadata.as_mut().unwrap().generation = generation;
+            web.spec.as_mut().unwrap().containers[0].resize_policy = vec![ContainerResizePolicy {
+                resource_name: "memory".to_owned(),
+                restart_policy: "RestartContainer".to_owned(),
+            }];
+            cluster.put_pod(&web);
+            let is_done = |status: &PodStatus| is_ready(status) && resized(status) == (memory.clone(), None);
+            reported(&cluster, "uid-web", is_done).await;
+            let limit = setting(&groups("poduid-web"), ["memory.limit_in_bytes", "memory.max"]);
+            assert_eq!(limit, (mebibytes << 20).to_string());
+        }
+        agent.stop().await;
     })
     .await;
 }

@@ -4,6 +4,7 @@ use crate::pod::References;
 use crate::session::AssignmentChange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tokio::sync::watch;
 use trireme_proto::api::core::v1::{PersistentVolume, Pod};
 use trireme_proto::api::meta::v1::ObjectMeta;
 use trireme_proto::api::storage::v1::VolumeAttachment;
@@ -15,6 +16,8 @@ pub(in crate::agent) struct World {
     /// By uid.
     pub(in crate::agent) pods: BTreeMap<String, Arc<Pod>>,
     pub(in crate::agent) references: Arc<References>,
+    /// Publishes `references` to the running operations.
+    pub(in crate::agent) latest_references: watch::Sender<Arc<References>>,
     /// Deleted volumes whose directories must be removed, by name.
     pub(in crate::agent) removed_volumes: BTreeMap<String, Arc<PersistentVolume>>,
     /// A complete set has arrived. Only then may pods that are not in it be stopped.
@@ -162,6 +165,7 @@ impl World {
             }
         }
         self.references = Arc::new(references);
+        self.latest_references.send_replace(Arc::clone(&self.references));
         touched
     }
 
@@ -253,7 +257,10 @@ mod tests {
             config_maps: vec![map],
             ..Default::default()
         };
+        let of_operation = world.latest_references.subscribe();
+        let former = Arc::downgrade(&of_operation.borrow());
         assert!(world.apply(change).namespaces.contains("default"));
+        assert_eq!((former.strong_count(), of_operation.borrow().config_maps.len()), (0, 1));
         assert_eq!(world.references.config_maps.len(), 1);
     }
 }

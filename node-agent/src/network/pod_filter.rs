@@ -8,14 +8,15 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::failures::{self, FailureReporter};
-use super::kernel::{self, Flow, Kernel, KernelError, Monitor};
+use super::kernel::{self, Flow, FlowState, Kernel, KernelError, Monitor};
 use super::local::{LocalPods, SharedLocalPods};
 use super::machine;
 use super::plan::Protocol;
+use super::plan::flow_review::FlowReview;
 use super::plan::pod_table::{FlowChanges, PodPlan, at_any_address, table_name};
 use super::plan::policies::{Direction, isolating};
 use super::plan::table::{Family, Table};
-use super::plan::walk::{Packet, is_forwarded};
+use super::plan::walk::Packet;
 use super::state::{Changes, NetworkState, SharedNetwork};
 use crate::events::PodEvent;
 use crate::limits;
@@ -165,7 +166,7 @@ impl PodFilter {
     fn tell_incomplete(&self, policy: &str) {
         let message = format!(
             "a rule of the network policy {policy} allows nothing on this node: the policies of its namespace need more than {} \
-             rules or {} sets of the kernel; name fewer peers or ports",
+             rules or {} sets of the kernel, or have too large pod selectors; name fewer peers, ports or labels",
             limits::POLICY_RULES_PER_NAMESPACE_MAX,
             limits::POLICY_SETS_PER_NAMESPACE_MAX
         );
@@ -237,7 +238,7 @@ async fn write(
         writer.plan.update(&inputs, &changes, &pods);
         writer.kernel.write(writer.plan.tables_mut())?;
         if let Some(changes) = writer.plan.take_flow_changes() {
-            end_flows(&writer.plan, &changes)?;
+            end_flows(&writer.plan, &pods, &changes)?;
         }
         Ok(writer)
     };
@@ -249,12 +250,19 @@ async fn write(
 
 /// Ends connections that were allowed when they began and are not any more, and UDP flows to host ports of other pods than now.
 /// All others stay: an ended connection loses the endpoint that its service chose.
-fn end_flows(plan: &PodPlan, changes: &FlowChanges) -> Result<(), KernelError> {
+fn end_flows(plan: &PodPlan, pods: &LocalPods, changes: &FlowChanges) -> Result<(), KernelError> {
     let machine = machine::addresses();
     let protocol = (!changes.is_narrowed).then_some(Protocol::Udp);
+    let mut review = FlowReview::new(plan, pods, limits::FLOW_REVIEW_RULES_MAX);
     let ended = kernel::end_flows(protocol, |flow| {
-        changes.is_narrowed && is_forbidden(plan, flow, &machine) || is_misled(plan, flow, changes, &machine)
+        changes.is_narrowed && is_forbidden(&mut review, flow, &machine) || is_misled(plan, flow, changes, &machine)
     })?;
+    if review.skipped > 0 {
+        tracing::warn!(
+            skipped = review.skipped,
+            "kept connections without a check: their network policies have too many rules"
+        );
+    }
     if ended > 0 {
         tracing::info!(
             ended,
@@ -269,7 +277,7 @@ fn is_of(machine: &BTreeSet<IpAddr>, address: IpAddr) -> bool {
 }
 
 /// True if the policies would not let a connection begin now.
-fn is_forbidden(plan: &PodPlan, flow: &Flow, machine: &BTreeSet<IpAddr>) -> bool {
+fn is_forbidden(review: &mut FlowReview<'_>, flow: &Flow, machine: &BTreeSet<IpAddr>) -> bool {
     // Policies do not concern a node's own connections with its pods.
     if is_of(machine, flow.source.ip()) || is_of(machine, flow.endpoint.ip()) {
         return false;
@@ -284,9 +292,7 @@ fn is_forbidden(plan: &PodPlan, flow: &Flow, machine: &BTreeSet<IpAddr>) -> bool
         protocol,
         is_from_host: false,
     };
-    let family = Family::of(flow.source.ip());
-    let table = plan.tables().find(|table| table.family == family);
-    table.is_some_and(|table| !is_forwarded(table, packet, flow.destination.ip()))
+    review.forbids(packet, flow.destination.ip(), flow.state == FlowState::Open)
 }
 
 /// True if a UDP flow to a host port goes to the pod that had the port before, or to no pod since there was none. A busy sender

@@ -112,10 +112,11 @@ impl OperationContext {
         let (Some(pod), Some(wanted)) = (order.pod.as_deref(), order.container(&container.name)) else {
             return Ok(());
         };
+        let references = order.references();
         let claimed = self
             .plugins
             .claims
-            .provide(&order.identity, (pod, wanted), &order.references, container);
+            .provide(&order.identity, (pod, wanted), &references, container);
         claimed
             .await
             .map_err(|message| failure("FailedPrepareDynamicResources", message))?;

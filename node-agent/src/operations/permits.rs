@@ -7,6 +7,7 @@ use crate::pod::Operation;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, RwLock, Semaphore};
+use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Held while an operation runs. It counts for a limited time only, so that an operation that hangs does not hold up those of other
@@ -51,6 +52,7 @@ pub(crate) struct Permits {
     removals: SharedLimit,
     pulls: SharedLimit,
     probes: Arc<Semaphore>,
+    computations: Arc<PerNamespace<Mutex<()>>>,
     /// Each call that must not be interrupted holds it for reading. An agent that stops takes it for writing.
     uninterrupted: Arc<RwLock<()>>,
 }
@@ -62,6 +64,7 @@ impl Default for Permits {
             removals: SharedLimit::new(limits::REMOVALS_IN_PARALLEL_MAX),
             pulls: SharedLimit::new(limits::PULLS_IN_PARALLEL_MAX),
             probes: Arc::new(Semaphore::new(limits::PROBES_IN_PARALLEL_MAX)),
+            computations: Arc::default(),
             uninterrupted: Arc::default(),
         }
     }
@@ -77,6 +80,25 @@ impl Permits {
             Some(_) | None => &self.starts,
         };
         limit.take(namespace, limits::OPERATION_PERMIT_PERIOD).await
+    }
+
+    /// Runs work whose cost a tenant chooses, away from the threads that answer DNS and send heartbeats. Each namespace gets one
+    /// thread. The work keeps its turn if its operation is aborted, because it cannot be stopped.
+    pub(super) async fn compute<T: Send + 'static>(
+        &self,
+        namespace: &str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        let turn = self
+            .computations
+            .get_or_make(namespace, Mutex::default)
+            .lock_owned()
+            .await;
+        tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            work()
+        })
+        .await
     }
 
     /// Waits until an image may be pulled.
@@ -191,5 +213,23 @@ mod tests {
         drop(permits.for_operation("slow", None).await);
         assert_eq!(began.elapsed(), limits::OPERATION_PERMIT_PERIOD);
         drop(hanging);
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_computation_holds_up_only_its_own_namespace() {
+        use futures::FutureExt as _;
+        let permits = Permits::default();
+        let (end, ended) = std::sync::mpsc::channel::<()>();
+        assert!(permits.compute("busy", move || ended.recv()).now_or_never().is_none());
+        assert!(
+            permits
+                .computations
+                .get_or_make("busy", Mutex::default)
+                .try_lock()
+                .is_err()
+        );
+        permits.compute("calm", || ()).await.unwrap();
+        drop(end);
+        permits.compute("busy", || ()).await.unwrap();
     }
 }

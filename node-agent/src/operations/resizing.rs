@@ -31,6 +31,25 @@ impl OperationContext {
         }
     }
 
+    /// Brings the pod's control group up to date before a container starts. One that was stopped during a resize gets its
+    /// resources only now.
+    pub(super) async fn update_group(&self, order: &Order) -> std::io::Result<()> {
+        let (Some(groups), Some(pod)) = (&self.groups, &order.pod) else {
+            return Ok(());
+        };
+        // A pod in its first generation was never resized.
+        if pod.metadata.as_ref().is_some_and(|meta| meta.generation == 1) {
+            return Ok(());
+        }
+        let (uid, after) = (&order.identity.uid, spec_of(pod));
+        if order.outdated.is_empty() {
+            return groups.make(uid, after).await;
+        }
+        let mut before = after.clone();
+        resize::put(&order.outdated, &mut before);
+        groups.widen(uid, [&before, after]).await
+    }
+
     /// Refuses a memory limit that a container or the pod exceeds already, because the kernel would end a container.
     async fn check_memory(&self, changes: &[Resized]) -> Result<(), OrderFailure> {
         let mut problems = Vec::new();

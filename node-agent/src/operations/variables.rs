@@ -4,7 +4,7 @@ use super::{OperationContext, Order, OrderFailure, failure};
 use crate::limits;
 use crate::paths::{join_component, open_shared};
 use crate::pod::env::{Budget, ConfigProblem, Context, StartVariables};
-use crate::pod::env_file::EnvFiles;
+use crate::pod::env_file::{self, EnvFiles};
 use crate::pod::resources::is_static;
 use crate::pod::service_env;
 use crate::pod::spec::{Words, debug_containers, spec_of};
@@ -43,7 +43,7 @@ impl OperationContext {
         };
         let context = Context {
             pod,
-            references: &order.references,
+            references: &order.references(),
             node: &self.node,
             pod_addresses: self.node.addresses_of(pod, &order.pod_addresses),
             at_start: Some(&variables),
@@ -69,7 +69,10 @@ impl OperationContext {
         }
         let directory = self.layout.pod(&order.identity.uid);
         let volumes = directory.map_err(|error| error.to_string())?.join("volumes");
-        let files = tokio::task::spawn_blocking(move || read_all(&volumes, wanted)).await;
+        let files = self
+            .permits
+            .compute(&order.identity.namespace, move || read_all(&volumes, wanted))
+            .await;
         files.map_err(|error| error.to_string())?.map_err(|problem| problem.0)
     }
 }
@@ -122,16 +125,19 @@ fn read_all(volumes: &Path, wanted: Vec<FileKeySelector>) -> Result<EnvFiles, Co
     let mut files = EnvFiles::new();
     for file in wanted {
         let volume = join_component(volumes, &file.volume_name).map_err(io::Error::other);
-        let text = volume.and_then(|volume| read_beneath(&volume, &file.path));
+        let bytes = volume.and_then(|volume| read_beneath(&volume, &file.path));
+        budget.spend(bytes.as_ref().map_or(0, Vec::len))?;
+        let text = bytes.and_then(|bytes| String::from_utf8(bytes).map_err(io::Error::other));
         let text = text.map_err(|error| format!("failed to open environment variable file {:?}: {error}", file.path));
-        budget.spend(text.as_ref().map_or(0, String::len))?;
-        files.insert((file.volume_name, file.path), text);
+        // A container can replace the file at any time, so only the text that was counted is parsed.
+        let lookup = text.map(|text| env_file::find(&text, &file.key));
+        files.insert((file.volume_name, file.path, file.key), lookup);
     }
     Ok(files)
 }
 
 /// Reads a file in a volume. Containers can have put links there, which must not lead out of it.
-fn read_beneath(volume: &Path, path: &str) -> io::Result<String> {
+fn read_beneath(volume: &Path, path: &str) -> io::Result<Vec<u8>> {
     let directory = File::open(volume)?;
     let inside = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
     // The type comes first: a container can make a device, and opening a watchdog reboots the machine.
@@ -141,9 +147,9 @@ fn read_beneath(volume: &Path, path: &str) -> io::Result<String> {
         return Err(io::Error::other("it is not a regular file"));
     }
     let file = open_shared(Path::new(&format!("/proc/self/fd/{}", found.as_raw_fd())))?;
-    let mut text = String::new();
-    file.take(limits::ENV_FILE_MAX_BYTES).read_to_string(&mut text)?;
-    Ok(text)
+    let mut bytes = Vec::new();
+    file.take(limits::ENV_FILE_MAX_BYTES).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -172,13 +178,14 @@ mod tests {
         let wanted = ["sub/env", "inner", "outer", "../secret", "sub", "absent"].map(|path| FileKeySelector {
             volume_name: "shared".to_owned(),
             path: path.to_owned(),
+            key: "A".to_owned(),
             ..FileKeySelector::default()
         });
         let files = read_all(directory.path(), wanted.to_vec()).unwrap();
-        let is_read = |path: &str| files[&("shared".to_owned(), path.to_owned())].is_ok();
-        assert!(is_read("sub/env") && is_read("inner"));
+        let read = |path: &str| &files[&("shared".to_owned(), path.to_owned(), "A".to_owned())];
+        assert_eq!(["sub/env", "inner"].map(read), [&Ok(Ok(Some("one".to_owned()))); 2]);
         for path in ["outer", "../secret", "sub", "absent"] {
-            assert!(!is_read(path), "{path}");
+            assert!(read(path).is_err(), "{path}");
         }
     }
 
@@ -192,12 +199,12 @@ mod tests {
     }
 
     #[test]
-    fn a_file_counts_for_each_variable() {
+    fn a_file_counts_for_each_variable_even_if_it_is_no_text() {
         let directory = tempfile::tempdir().unwrap();
         std::fs::create_dir(directory.path().join("shared")).unwrap();
         std::fs::write(
             directory.path().join("shared/env"),
-            "#".repeat(limits::ENV_FILES_MAX_BYTES / 32),
+            vec![0xff; limits::ENV_FILES_MAX_BYTES / 32],
         )
         .unwrap();
         let file = FileKeySelector {

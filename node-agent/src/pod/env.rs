@@ -2,7 +2,7 @@
 //!
 //! An unresolved reference is a [`ConfigProblem`]. The container waits until the object exists.
 
-use super::env_file::{self, EnvFiles};
+use super::env_file::EnvFiles;
 use super::{NodeFacts, References};
 use crate::convert::quantity_value;
 use crate::limits;
@@ -309,9 +309,9 @@ fn from_file(context: &Context<'_>, key: &FileKeySelector) -> Result<Option<Stri
     let Some(StartVariables { files, .. }) = context.at_start else {
         return Ok(None);
     };
-    let name = (key.volume_name.clone(), key.path.clone());
+    let name = (key.volume_name.clone(), key.path.clone(), key.key.clone());
     let found = match files.get(&name) {
-        Some(Ok(text)) => env_file::find(text, &key.key).map_err(ConfigProblem)?,
+        Some(Ok(lookup)) => lookup.clone().map_err(ConfigProblem)?,
         Some(Err(_)) | None if key.optional.unwrap_or(false) => None,
         Some(Err(error)) => return Err(ConfigProblem(error.clone())),
         None => None,

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-/// Texts of the files that a container's variables refer to, by volume and path. An error says why a file cannot be read.
-pub(crate) type EnvFiles = BTreeMap<(String, String), Result<String, String>>;
+/// Variables of a container that come from files, by volume, path and key. An error says why a file cannot be read.
+pub(crate) type EnvFiles = BTreeMap<(String, String, String), Result<Lookup, String>>;
+
+/// Value of a variable, if the file has it. An error describes the file's invalid syntax.
+pub(crate) type Lookup = Result<Option<String>, String>;
 
 /// Returns the value of a variable, as in Kubernetes. Only its first assignment counts.
-pub(crate) fn find(text: &str, key: &str) -> Result<Option<String>, String> {
+pub(crate) fn find(text: &str, key: &str) -> Lookup {
     let mut lines = text.lines().zip(1..);
     while let Some((line, number)) = lines.next() {
         let invalid = |why: &str| format!("invalid environment variable format at line {number}: {why}");

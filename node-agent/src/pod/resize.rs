@@ -159,6 +159,10 @@ pub(crate) fn differ(one: &Grants, other: &Grants) -> bool {
 pub(crate) fn grant(journal: &mut PodJournal, containers: &[ContainerInfo], grants: Grants) {
     for (name, gets) in &grants {
         let before = journal.granted.get(name).cloned().unwrap_or_default();
+        if let Some(entry) = journal.containers.get_mut(name).filter(|_| !before.is_same(gets)) {
+            // The back-off belonged to the old resources. Its first step stays, because a user can resize in a loop.
+            entry.short_runs = entry.short_runs.min(2);
+        }
         let outdated = journal.outdated.remove(name);
         let Some(attempt) = present_run(containers, name) else {
             continue;

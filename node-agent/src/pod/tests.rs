@@ -786,7 +786,13 @@ fn what_only_the_runtime_knows_is_removed_when_it_is_unwanted() {
     world.goal = Goal::End { grace_seconds: 30 };
     assert_eq!(
         world.settle(),
-        ["stop a in 30 s", "stop sandbox", "remove sandbox", "gone"]
+        [
+            "stop a in 30 s",
+            "stop sandbox",
+            "remove sandbox",
+            "remove data",
+            "gone"
+        ]
     );
     assert!(world.plan().status.is_none(), "there is no object to report on");
 }

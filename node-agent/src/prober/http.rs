@@ -3,6 +3,8 @@
 use super::response::Response;
 use super::url::Url;
 use super::{Failure, Pass, connect, host_of, port_number, tls};
+use crate::limits::PROBE_REQUEST_MAX_BYTES;
+use prost::Message as _;
 use std::io;
 use std::net::IpAddr;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -42,6 +44,11 @@ pub(crate) async fn notify(
 /// Sends a GET request and returns the last status. Follows redirects only on the same host, so that a pod cannot reach the
 /// node's own listeners or its network through the agent.
 async fn get(container: &Container, http: &HttpGetAction, address: Option<IpAddr>) -> Result<u16, Failure> {
+    if http.encoded_len() > PROBE_REQUEST_MAX_BYTES {
+        return Err(format!(
+            "the path and the headers have more than {PROBE_REQUEST_MAX_BYTES} bytes"
+        ));
+    }
     let host = host_of(&http.host, address)?;
     let mut url = Url {
         is_secure: http.scheme.eq_ignore_ascii_case("HTTPS"),
@@ -180,5 +187,15 @@ mod tests {
             };
             assert_eq!(path_of(&http), expected);
         }
+    }
+
+    #[tokio::test]
+    async fn a_large_request_is_not_sent() {
+        let http = HttpGetAction {
+            path: "/".repeat(PROBE_REQUEST_MAX_BYTES),
+            ..HttpGetAction::default()
+        };
+        let refusal = get(&Container::default(), &http, None).await.unwrap_err();
+        assert_eq!(refusal, "the path and the headers have more than 16384 bytes");
     }
 }

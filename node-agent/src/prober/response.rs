@@ -2,7 +2,7 @@
 //!
 //! The body is read although nothing depends on it. A connection that is closed earlier makes the program's next write fail.
 
-use crate::limits::PROBE_INTERIM_RESPONSES_MAX;
+use crate::limits::{PROBE_INTERIM_RESPONSES_MAX, PROBE_QUICK_READS_MAX, PROBE_READ_PAUSE};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
@@ -26,8 +26,12 @@ impl Response {
     /// Fails if the connection breaks before the status has arrived.
     pub(super) async fn read(mut stream: impl AsyncRead + Unpin) -> io::Result<Self> {
         let mut response = Self::default();
-        let mut interim_count = 0;
+        let (mut interim_count, mut read_count) = (0, 0);
         while !response.is_enough() {
+            read_count += 1;
+            if read_count > PROBE_QUICK_READS_MAX {
+                tokio::time::sleep(PROBE_READ_PAUSE).await;
+            }
             match stream.read_buf(&mut response.0).await {
                 Err(error) if response.status().is_none() => return Err(error),
                 Ok(0) | Err(_) => break,
@@ -114,7 +118,7 @@ mod tests {
         tokio::join!(Response::read(client), send).0.unwrap()
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_response_is_read_to_its_end() {
         for text in [
             "HTTP/1.1 200 OK\r\ncontent-LENGTH: 3\r\n\r\nok\n",
@@ -127,7 +131,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn interim_responses_are_skipped() {
         for (count, status) in [
             (PROBE_INTERIM_RESPONSES_MAX, 204),
@@ -140,7 +144,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_response_without_end_is_cut() {
         const PIECE_BYTES: usize = 256;
         for (head, limit) in [
@@ -150,6 +154,15 @@ mod tests {
             let response = read_from(head, PIECE_BYTES).await;
             assert_eq!(response.status(), Some(200));
             assert!((limit..limit + head.len() + PIECE_BYTES).contains(&response.0.len()));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_response_in_many_pieces_waits() {
+        let text = "HTTP/1.1 204 No Content\r\n\r\n";
+        for (piece_bytes, is_read) in [(2, true), (1, false)] {
+            let read = tokio::time::timeout(PROBE_READ_PAUSE / 2, read_from(text, piece_bytes));
+            assert_eq!(read.await.is_ok(), is_read);
         }
     }
 }

@@ -79,9 +79,10 @@ impl PodBudget {
 /// Keeps only the name of a new pod, because any number of them can arrive. Of a started one, also keeps what its end, its status and
 /// its network policies depend on.
 fn cut_down(pod: &mut Pod, is_started: bool) {
+    let short = |(name, hash)| (name, crate::shortened(hash));
     pod.metadata = pod.metadata.take().map(|mut whole| ObjectMeta {
         labels: if is_started { whole.labels } else { BTreeMap::new() },
-        annotations: whole.annotations.remove_entry(MIRROR).into_iter().collect(),
+        annotations: whole.annotations.remove_entry(MIRROR).map(short).into_iter().collect(),
         owner_references: Vec::new(),
         finalizers: Vec::new(),
         ..whole

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use trireme_proto::api::core::v1::{
     ClusterTrustBundleProjection, DownwardApiVolumeFile, HostPathVolumeSource, KeyToPath, PodSpec, Volume,
 };
+use trireme_proto::api::meta::v1::ObjectMeta;
 use trireme_proto::trust_bundles;
 
 const FILE_MODE_DEFAULT: i32 = 0o644;
@@ -115,16 +116,17 @@ pub(super) fn of(
     if source.image.is_some() {
         return Ok(Content::Image);
     }
-    let pod = context.pod.metadata.clone().unwrap_or_default();
+    let unnamed = ObjectMeta::default();
+    let pod = context.pod.metadata.as_ref().unwrap_or(&unnamed);
     if source.csi.is_some() {
         let place = context.node.layout.kubelet().published(&pod.uid, &volume.name, false);
         let place = place.map_err(|error| ConfigProblem(error.to_string()))?;
         return Ok(Content::Persistent(Place::Driver(place)));
     }
     let identity = PodIdentity {
-        namespace: pod.namespace,
-        name: pod.name,
-        uid: pod.uid,
+        namespace: pod.namespace.clone(),
+        name: pod.name.clone(),
+        uid: pod.uid.clone(),
     };
     if let Some(claim) = persistent::usable_claim(context.references, &identity, volume)? {
         let place = persistent::place_of(context.references, &context.node.layout, &identity, &claim);
@@ -325,6 +327,12 @@ fn plain(path: &str) -> Result<PathBuf, ConfigProblem> {
     if plain.as_os_str().is_empty() {
         return Err(ConfigProblem(format!("{path:?} is not the name of a file")));
     }
+    if plain.components().count() > limits::VOLUME_PATH_DEPTH_MAX {
+        return Err(ConfigProblem(format!(
+            "a path has more than {} parts; use fewer directories",
+            limits::VOLUME_PATH_DEPTH_MAX
+        )));
+    }
     Ok(plain)
 }
 
@@ -440,6 +448,8 @@ mod tests {
         let paths: Vec<String> = files.by_path.keys().map(|path| path.display().to_string()).collect();
         assert_eq!(paths, ["a", "b/c"]);
         assert!(plain(".").is_err() && plain("a/../b").is_err());
+        let deepest = "a/".repeat(limits::VOLUME_PATH_DEPTH_MAX);
+        assert!(plain(&deepest).is_ok() && plain(&(deepest + "a")).is_err());
         // Two files and one directory are counted.
         for _ in 3..limits::VOLUME_FILES_MAX_BYTES / FILE_MIN_BYTES {
             add(&mut files, "a", Vec::new(), None).unwrap();

@@ -18,16 +18,18 @@ pub(crate) mod tokens;
 use crate::limits;
 use crate::mounts::unmount_below;
 use crate::paths::{Layout, create_shared, join_component, make_private_directory, open_shared, remove_tree};
-use crate::pod::References;
 use crate::pod::env::{Budget, Context};
 use crate::pod::spec::spec_of;
+use crate::pod::{NodeFacts, References};
 use crate::runtime::PodIdentity;
 use content::Content;
 use persistent::Place;
 use std::fs::FileType;
 use std::io::{self, Read as _, Write as _};
+use std::net::IpAddr;
 use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, PermissionsExt as _};
 use std::path::Path;
+use std::sync::Arc;
 use tokens::PodTokens;
 use trireme_proto::api::core::v1::{HostPathVolumeSource, Pod, Volume};
 
@@ -53,9 +55,18 @@ pub(crate) enum VolumeError {
     },
 }
 
+/// Sources of the content of a pod's volumes.
+pub(crate) struct Sources<'a> {
+    pub(crate) pod: &'a Pod,
+    pub(crate) node: &'a NodeFacts,
+    pub(crate) pod_addresses: &'a [IpAddr],
+    /// Returns the current objects that pods name.
+    pub(crate) references: &'a dyn Fn() -> Arc<References>,
+}
+
 /// Creates or updates all volumes of a pod. Idempotent.
 pub(crate) fn prepare(
-    context: &Context<'_>,
+    sources: &Sources<'_>,
     tokens: &PodTokens,
     layout: &Layout,
     uid: &str,
@@ -72,12 +83,12 @@ pub(crate) fn prepare(
         set_mode(directory, 0o711).map_err(failed)?;
     }
     let mut budget = Budget::new("the files of the pod's volumes", limits::VOLUME_FILES_MAX_BYTES);
-    let mut in_memory = memory::budget_of(context.pod);
+    let mut in_memory = memory::budget_of(sources.pod);
     // Update the other volumes even if one fails.
     let mut outcome = Ok(());
-    for volume in &spec_of(context.pod).volumes {
+    for volume in &spec_of(sources.pod).volumes {
         outcome = outcome.and(prepare_one(
-            context,
+            sources,
             tokens,
             &pod_directory,
             volume,
@@ -89,7 +100,7 @@ pub(crate) fn prepare(
 }
 
 fn prepare_one(
-    context: &Context<'_>,
+    sources: &Sources<'_>,
     tokens: &PodTokens,
     pod_directory: &Path,
     volume: &Volume,
@@ -99,6 +110,14 @@ fn prepare_one(
     let refused = |detail: String| VolumeError::Content {
         volume: volume.name.clone(),
         detail,
+    };
+    let references = (sources.references)();
+    let context = &Context {
+        pod: sources.pod,
+        references: &references,
+        node: sources.node,
+        pod_addresses: sources.pod_addresses,
+        at_start: None,
     };
     let content = content::of(context, tokens, volume, budget).map_err(|problem| refused(problem.0))?;
     let place =
@@ -116,8 +135,10 @@ fn prepare_one(
         make_in_memory((pod_directory, &volume.name), &place, size_bytes).map_err(io_failed)?;
     }
     let group = group_of_volume(context.references, context.pod, volume).filter(|_| is_mounted);
+    // The work on files can take minutes, and would keep replaced ConfigMaps and Secrets in memory.
+    drop(references);
     let given = |path: &Path| match group {
-        Some(_) => give_once(context.pod, (pod_directory, &volume.name), path).map_err(io_failed),
+        Some(_) => give_once(sources.pod, (pod_directory, &volume.name), path).map_err(io_failed),
         None => Ok(()),
     };
     match content {

@@ -9,7 +9,6 @@ use crate::pod::{Input, Operation, Plan, Scope, machine, resize};
 use crate::session::reporter::Reporter;
 use crate::time::{Now, Tick};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 use trireme_proto::api::core::v1::PodStatus;
 
@@ -143,7 +142,7 @@ impl Driver {
     }
 
     /// Starts the operation of a plan. Returns true if another one can run beside it.
-    fn order(&mut self, uid: &str, plan: Plan) -> bool {
+    fn order(&mut self, uid: &str, mut plan: Plan) -> bool {
         let Some(state) = self.pods.get_mut(uid) else {
             return false;
         };
@@ -166,15 +165,21 @@ impl Driver {
             // The operation itself can hold Secrets.
             tracing::debug!(pod = %state.identity, ?scope, operation = operation.name(), "next operation");
         }
+        if let Some(Operation::RunContainer { container, .. }) = &mut plan.operation {
+            // The start resolves them again. They can have megabytes, and many starts can wait.
+            (container.env, container.command, container.args) = Default::default();
+        }
         let turn = state.saves.next();
+        let outdated = plan.journal.outdated.iter();
         let order = Order {
             identity: state.identity.clone(),
             turn: turn.clone(),
             targets: state.targets(),
+            outdated: outdated.map(|(name, run)| (name.clone(), run.has.clone())).collect(),
             journal: must_save.then(|| plan.journal.clone()),
             operation: plan.operation.clone(),
             pod: state.pod.clone(),
-            references: Arc::clone(&self.world.references),
+            references: self.world.latest_references.subscribe(),
             pod_addresses: state
                 .observed
                 .sandboxes

@@ -520,3 +520,29 @@ fn a_change_writes_little_however_many_services_there_are() {
         assert!((1..=ELEMENTS_OF_A_CHANGE).contains(&one.elements), "{one:?}");
     });
 }
+
+#[test]
+fn a_pod_does_not_leave_from_the_port_of_the_tunnel() {
+    const OTHER_NODE: (&str, u16) = ("10.77.0.2", 40_000);
+    let Some(lab) = Lab::new() else { return };
+    let mut plan = ServicePlan::new("here", TABLE_NAME).guard_tunnel(8472);
+    plan.update(&cases::state([]), &all_changes(), &BTreeSet::from([address(NODE)]));
+    write_plan(&lab, plan.tables_mut());
+    // These rules take the place of the kernel's random choice.
+    for command in [
+        "add table ip luck",
+        "add chain ip luck out { type nat hook postrouting priority 90 ; }",
+        "add rule ip luck out udp sport 5000 masquerade to :8472",
+        "add rule ip luck out udp sport 5001 masquerade to :8473",
+    ] {
+        lab.node.command(&format!("nft {command}"));
+    }
+    let receiver = lab.elsewhere.run(|| UdpSocket::bind(OTHER_NODE).unwrap());
+    receiver.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    lab.end(A).run(|| {
+        for port in [5000, 5001] {
+            UdpSocket::bind((A, port)).unwrap().send_to(b"?", OTHER_NODE).unwrap();
+        }
+    });
+    assert_eq!(receiver.recv_from(&mut [0]).unwrap().1.port(), 8473);
+}

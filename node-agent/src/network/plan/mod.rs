@@ -5,6 +5,7 @@
 //! understand. `walk` follows one packet through the model, so
 //! every rule can be judged without a kernel.
 
+pub(crate) mod flow_review;
 pub(crate) mod pod_table;
 pub mod policies;
 pub(crate) mod service_room;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use super::Protocol;
-use super::policies::{Direction, PolicyChains, References, Usage, isolating, peer_set_name, port_set_name};
+use super::policies::{Direction, NamespacePolicies, PolicyChains, References, Usage, peer_set_name, port_set_name};
 use super::services::Front;
 use super::table::{
     Action, Base, BaseKind, Bytes, BytesBuilder, FRONT, Family, Field, Hook, Match, Rule, SetKind, Table,
@@ -391,15 +391,18 @@ impl FamilyPlan {
     fn write_policies(&mut self, state: &NetworkState, pods: &LocalPods) -> bool {
         let family = self.table.family;
         let mut references = References::default();
-        let mut usages: BTreeMap<&str, Usage> = BTreeMap::new();
+        let mut namespaces: BTreeMap<&str, (NamespacePolicies<'_>, Usage)> = BTreeMap::new();
         self.incomplete.clear();
         let present: BTreeSet<IpAddr> = pods_of(pods, family).map(|(_, address)| address).collect();
         self.once_isolated.retain(|(address, _)| present.contains(address));
         let mut chains: BTreeMap<String, Vec<Rule>> = BTreeMap::new();
         let mut members: BTreeMap<(Direction, String), BTreeMap<Bytes, Bytes>> = BTreeMap::new();
         for (pod, address) in pods_of(pods, family) {
+            let read = || (NamespacePolicies::of(state, &pod.namespace), Usage::default());
+            let (of_namespace, usage) = namespaces.entry(&pod.namespace).or_insert_with(read);
+            self.incomplete.extend(of_namespace.incomplete());
             for direction in Direction::ALL {
-                let mut policies = isolating(state, pod, direction);
+                let mut policies = of_namespace.isolating(pod, direction);
                 if !policies.is_empty() {
                     self.once_isolated.insert((address, direction));
                 }
@@ -420,7 +423,6 @@ impl FamilyPlan {
                 if chains.contains_key(&name) {
                     continue;
                 }
-                let usage = usages.entry(pod.namespace.as_str()).or_default();
                 let written = PolicyChains::new(&policies, (pod, direction, family), &name, usage);
                 self.incomplete.extend(written.incomplete);
                 references.peer_sets.extend(written.references.peer_sets);

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::LazyLock;
 
+use prost::Message;
 use trireme_proto::selector::LabelSelector;
 use trireme_proto::v1::{NetworkAddressBlock, NetworkPod, NetworkPolicyPort, NetworkPolicyRule, NetworkPolicyRules};
 
@@ -41,6 +43,13 @@ impl Direction {
         match self {
             Self::Ingress => Field::Destination,
             Self::Egress => Field::Source,
+        }
+    }
+
+    const fn is_isolated_by(self, policy: &NetworkPolicyRules) -> bool {
+        match self {
+            Self::Ingress => policy.isolates_ingress,
+            Self::Egress => policy.isolates_egress,
         }
     }
 
@@ -102,24 +111,64 @@ impl References {
 /// The policies that isolate a pod in a direction, by their names. For a pod with unknown labels, all that may do so.
 #[must_use]
 pub fn isolating<'a>(state: &'a NetworkState, pod: &LocalPod, direction: Direction) -> Vec<&'a NetworkPolicyRules> {
-    let first = (pod.namespace.clone(), String::new());
-    let policies = state.policies.range(first..);
-    let policies = policies.take_while(|((namespace, _), _)| *namespace == pod.namespace);
-    let isolates = |policy: &&NetworkPolicyRules| {
-        let has_direction = match direction {
-            Direction::Ingress => policy.isolates_ingress,
-            Direction::Egress => policy.isolates_egress,
-        };
-        let selector = policy.pod_selector.as_ref().map(LabelSelector::try_from);
-        has_direction
-            && match selector {
-                None => true,
-                Some(Ok(selector)) => pod.object == ObjectState::Unknown || selector.matches(&pod.labels),
-                // Servers validate selectors. One that cannot be read isolates: that harms less than to let all in.
-                Some(Err(_)) => true,
+    NamespacePolicies::of(state, &pod.namespace).isolating(pod, direction)
+}
+
+/// Stands for the policies whose selectors are not read. It allows nothing, which harms less than to let all in.
+static UNREAD: LazyLock<NetworkPolicyRules> = LazyLock::new(|| NetworkPolicyRules {
+    name: "(policies with too large selectors)".to_owned(),
+    ..NetworkPolicyRules::default()
+});
+
+/// The policies of one namespace, with their parsed selectors.
+#[derive(Default)]
+pub(super) struct NamespacePolicies<'a> {
+    read: Vec<(&'a NetworkPolicyRules, LabelSelector)>,
+    /// The first policy of each direction whose selector is beyond a limit.
+    unread: BTreeMap<Direction, &'a NetworkPolicyRules>,
+}
+
+impl<'a> NamespacePolicies<'a> {
+    pub(super) fn of(state: &'a NetworkState, namespace: &str) -> Self {
+        let policies = state.policies.range((namespace.to_owned(), String::new())..);
+        let (mut found, mut bytes) = (Self::default(), 0);
+        for (_, policy) in policies.take_while(|((own, _), _)| own == namespace) {
+            let selector = policy.pod_selector.as_ref();
+            if bytes <= limits::POLICY_SELECTORS_MAX_BYTES {
+                let own_bytes = policy.name.len() + selector.map_or(0, Message::encoded_len);
+                bytes += own_bytes.max(limits::POLICY_SELECTOR_MIN_BYTES);
             }
-    };
-    policies.map(|(_, policy)| policy).filter(isolates).collect()
+            if bytes <= limits::POLICY_SELECTORS_MAX_BYTES
+                && let Ok(parsed) = selector.map(LabelSelector::try_from).transpose()
+            {
+                found.read.push((policy, parsed.unwrap_or_default()));
+                continue;
+            }
+            for direction in Direction::ALL
+                .into_iter()
+                .filter(|direction| direction.is_isolated_by(policy))
+            {
+                found.unread.entry(direction).or_insert(policy);
+            }
+        }
+        found
+    }
+
+    /// Returns the same as [`isolating`].
+    pub(super) fn isolating(&self, pod: &LocalPod, direction: Direction) -> Vec<&'a NetworkPolicyRules> {
+        let selecting = self.read.iter().filter(|(policy, selector)| {
+            direction.is_isolated_by(policy) && (pod.object == ObjectState::Unknown || selector.matches(&pod.labels))
+        });
+        let unread = self.unread.contains_key(&direction).then(|| &*UNREAD);
+        selecting.map(|(policy, _)| *policy).chain(unread).collect()
+    }
+
+    /// Names the first policies that were not read, as `NAMESPACE/NAME`.
+    pub(super) fn incomplete(&self) -> impl Iterator<Item = String> {
+        self.unread
+            .values()
+            .map(|policy| format!("{}/{}", policy.namespace, policy.name))
+    }
 }
 
 /// Chains for the pods that the same policies isolate.
@@ -142,6 +191,7 @@ type NamedPorts<'a> = BTreeMap<&'a str, Vec<&'a LocalPort>>;
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     rules: usize,
+    refused_rules: usize,
     sets: BTreeSet<String>,
 }
 
@@ -201,9 +251,14 @@ impl PolicyChains {
             };
             let mut is_complete = true;
             for rule in rules {
+                if usage.refused_rules >= limits::POLICY_REFUSED_RULES_MAX {
+                    is_complete = false;
+                    break;
+                }
                 if usage.admit(rule, &named, direction) {
                     chains.allow(policy, rule, (&named, direction, family), name);
                 } else {
+                    usage.refused_rules += 1;
                     is_complete = false;
                 }
             }
@@ -316,4 +371,49 @@ fn read_block(block: &NetworkAddressBlock, family: Family) -> Option<(AddressRan
     let range: AddressRange = block.cidr.parse().ok()?;
     let except = crate::network::range::parse_all(&block.except);
     (Family::of(range.first()) == family).then_some((range, except))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_policy_beyond_the_limit_of_selectors_isolates_its_namespace_and_allows_nothing() {
+        let most = limits::POLICY_SELECTORS_MAX_BYTES / limits::POLICY_SELECTOR_MIN_BYTES;
+        let mut state = NetworkState::default();
+        for (namespace, count, expected) in [("a", most + 1, vec![&*UNREAD]), ("b", most, vec![])] {
+            let mut policy = NetworkPolicyRules {
+                isolates_ingress: true,
+                ..NetworkPolicyRules::default()
+            };
+            let labels = &mut policy.pod_selector.get_or_insert_default().match_labels;
+            labels.insert("app".to_owned(), "other".to_owned());
+            let keys = (0..count).map(|number| (namespace.to_owned(), number.to_string()));
+            state.policies.extend(keys.map(|key| (key, policy.clone())));
+            let pod = LocalPod {
+                namespace: namespace.to_owned(),
+                ..LocalPod::default()
+            };
+            assert_eq!(isolating(&state, &pod, Direction::Ingress), expected);
+            assert!(isolating(&state, &pod, Direction::Egress).is_empty());
+        }
+    }
+
+    #[test]
+    fn a_full_namespace_stops_trying_rules() {
+        let policy = NetworkPolicyRules {
+            ingress: vec![NetworkPolicyRule::default(); 2 * limits::POLICY_REFUSED_RULES_MAX],
+            ..NetworkPolicyRules::default()
+        };
+        let mut usage = Usage {
+            rules: limits::POLICY_RULES_PER_NAMESPACE_MAX,
+            ..Usage::default()
+        };
+        let target = (&LocalPod::default(), Direction::Ingress, Family::V4);
+        let chains = PolicyChains::new(&[&policy], target, "chain", &mut usage);
+        assert_eq!(
+            (chains.incomplete.len(), usage.refused_rules),
+            (1, limits::POLICY_REFUSED_RULES_MAX)
+        );
+    }
 }

@@ -11,6 +11,7 @@ use trireme_proto::v1::{
 
 use super::Protocol;
 use super::cases::{A, B, C, D, OUTSIDE, POD_PORT, address, state};
+use super::flow_review::FlowReview;
 use super::pod_table::PodPlan;
 use super::walk::{Packet, is_forwarded};
 use crate::network::local::{LocalPod, LocalPods, LocalPort, ObjectState};
@@ -562,4 +563,45 @@ fn a_pod_stays_isolated_without_its_object() {
         let is_allowed = plan_allows(&plan, name, C, Protocol::Tcp, POD_PORT);
         assert_eq!(is_allowed, expected, "{name} {object:?}");
     }
+}
+
+#[test]
+fn each_namespace_has_its_own_limit_for_the_review_of_connections() {
+    let (mut network, mut pods) = (state([]), LocalPods::new());
+    for (name, namespace) in [(A, "busy"), (B, "calm")] {
+        let policy = NetworkPolicyRules {
+            namespace: namespace.into(),
+            name: "deny".into(),
+            isolates_egress: true,
+            isolates_ingress: true,
+            ..NetworkPolicyRules::default()
+        };
+        network.policies.insert((namespace.into(), "deny".into()), policy);
+        let pod = LocalPod {
+            namespace: namespace.into(),
+            ..local_pod(name)
+        };
+        pods.insert(name.to_owned(), Arc::new(pod));
+    }
+    let (mut plan, pods) = (PodPlan::new("node"), Arc::new(pods));
+    plan.update(&network, &all_changes(), &pods);
+    let mut review = FlowReview::new(&plan, &pods, 1);
+    let ended = [
+        (A, C, false),
+        (A, C, false),
+        (A, C, true),
+        (B, C, true),
+        (A, B, true),
+        (A, B, true),
+    ]
+    .map(|(pod, to, is_open)| {
+        let packet = Packet {
+            source: address(pod),
+            destination: SocketAddr::new(address(to), POD_PORT),
+            protocol: Protocol::Tcp,
+            is_from_host: false,
+        };
+        review.forbids(packet, address(to), is_open)
+    });
+    assert_eq!((ended, review.skipped), ([true, false, true, true, true, true], 2));
 }

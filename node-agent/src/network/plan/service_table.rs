@@ -649,7 +649,7 @@ impl FamilyTable {
             let rules = [tunnel_rules(&shape, hook), refuse_rules(&shape, hook)].concat();
             table.set_chain(name, base(filter, hook, PRIORITY_REFUSE), rules);
         }
-        write_tunnel_chain(table, &shape);
+        write_tunnel_chains(table, &shape);
         let undelivered = shape.dns_addresses.iter().map(|address| {
             let rule = Rule::new([Match::Undelivered(*address)], Action::Drop);
             rule.comment("while the agent restarts, DNS clients must ask again, not give up")
@@ -936,10 +936,11 @@ fn tunnel_rules(shape: &Shape, hook: Hook) -> Vec<Rule> {
     rules.collect()
 }
 
-/// Writes the chain that guards the tunnel's socket. That also gets broadcasts and multicasts, which [`tunnel_rules`] let pass.
-fn write_tunnel_chain(table: &mut Table, shape: &Shape) {
+/// Writes the chains that guard the tunnel's port. Its socket also gets broadcasts and multicasts, which [`tunnel_rules`] let pass.
+fn write_tunnel_chains(table: &mut Table, shape: &Shape) {
     let Some(port) = shape.tunnel_port else {
         table.remove_chain("tunnel-input");
+        table.remove_chain("tunnel-output");
         return;
     };
     let is_stranger = Match::In {
@@ -955,6 +956,28 @@ fn write_tunnel_chain(table: &mut Table, shape: &Shape) {
         priority: PRIORITY_REFUSE,
     };
     table.set_chain("tunnel-input", Some(base), vec![rule]);
+
+    // Masquerading can choose the tunnel's port. The kernel would then pass another node's tunnel packets to the caller, as replies.
+    let to_node = Match::In {
+        key: vec![Field::Destination],
+        set: "nodes".to_owned(),
+        is_negated: false,
+    };
+    let rules = [Match::FromPod, Match::Redirected].map(|origin| {
+        let matches = [
+            Match::Protocol(Protocol::Udp),
+            Match::SourcePort(port),
+            origin,
+            to_node.clone(),
+        ];
+        Rule::new(matches, Action::Drop).comment("only nodes use the tunnel")
+    });
+    let base = Base {
+        hook: Hook::Postrouting,
+        priority: PRIORITY_MASQUERADE + 1,
+        ..base
+    };
+    table.set_chain("tunnel-output", Some(base), rules.into());
 }
 
 /// Ends packets for services that were not redirected, and those of connections to former pods.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::Protocol;
+use super::policies::Direction;
 use super::table::{Action, BaseKind, Bytes, BytesBuilder, Family, Field, Hook, Match, Rule, Set, SetKind, Table};
 
 /// Longest chain of jumps that the kernel takes.
@@ -72,6 +73,7 @@ impl Machine {
             is_untracked: false,
             is_redirected: false,
             is_masqueraded: false,
+            compared_rules: 0,
             machine: self,
         };
         let first = if packet.is_from_host {
@@ -95,6 +97,13 @@ impl Machine {
 
 /// True if the chains for passed-on packets let a new connection through to where it goes now. It was opened to `opened_to`.
 pub(crate) fn is_forwarded(table: &Table, packet: Packet, opened_to: IpAddr) -> bool {
+    Direction::ALL
+        .into_iter()
+        .all(|direction| forward(table, direction, packet, opened_to).0)
+}
+
+/// Does the same for the policies of one direction, and also returns the number of compared rules outside the base chains.
+pub(crate) fn forward(table: &Table, direction: Direction, packet: Packet, opened_to: IpAddr) -> (bool, usize) {
     let mut machine = Machine::new([]);
     let mut flow = Flow {
         packet,
@@ -103,9 +112,12 @@ pub(crate) fn is_forwarded(table: &Table, packet: Packet, opened_to: IpAddr) -> 
         is_untracked: false,
         is_redirected: false,
         is_masqueraded: false,
+        compared_rules: 0,
         machine: &mut machine,
     };
-    flow.run_hook(&[table], Hook::Forward).is_none()
+    let has_policies = table.chains().contains_key(direction.name());
+    let is_stopped = has_policies && matches!(flow.run_chain(table, direction.name(), 0), End::Dropped | End::Refused);
+    (!is_stopped, flow.compared_rules)
 }
 
 /// End of a chain.
@@ -126,6 +138,7 @@ struct Flow<'a> {
     is_untracked: bool,
     is_redirected: bool,
     is_masqueraded: bool,
+    compared_rules: usize,
     machine: &'a mut Machine,
 }
 
@@ -171,6 +184,7 @@ impl Flow<'_> {
         let chain = table.chains().get(name);
         let chain = chain.unwrap_or_else(|| panic!("table {} has no chain {name}", table.name));
         for rule in &chain.rules {
+            self.compared_rules += usize::from(depth > 0);
             if !rule.matches.iter().all(|condition| self.meets(table, condition)) {
                 continue;
             }

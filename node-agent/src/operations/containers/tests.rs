@@ -93,7 +93,8 @@ fn bench(post_start: Option<LifecycleHandler>, pre_stop: Option<LifecycleHandler
             turn: SaveTurn::default(),
             operation: None,
             pod: Some(Arc::new(pod)),
-            references: Arc::default(),
+            outdated: crate::pod::resize::Grants::new(),
+            references: tokio::sync::watch::channel(Arc::default()).1,
             pod_addresses: Vec::new(),
             targets: Targets::new(),
         },
@@ -499,10 +500,11 @@ async fn an_image_is_pulled_as_the_users_of_the_pull_secrets() {
         data: [(".dockerconfigjson".to_owned(), config.to_vec().into())].into(),
         ..Secret::default()
     };
-    let references = Arc::make_mut(&mut bench.order.references);
+    let mut references = crate::pod::References::default();
     references
         .secrets
         .insert((String::new(), "ours".to_owned()), Arc::new(secret));
+    bench.order.references = tokio::sync::watch::channel(Arc::new(references)).1;
     for image in ["reg.example/a/web:1", "other.example/web:1"] {
         bench.operate(pull(image), Targets::new()).await.unwrap_err();
     }

@@ -6,7 +6,7 @@ pub(crate) use pulls::Pulls;
 
 use super::{OperationContext, Order, OrderFailure, failure, of_runtime};
 use crate::events::PodEvent;
-use crate::image::credentials::Keyring;
+use crate::image::credentials::{Keyring, RegistryCredentials};
 use crate::image::pull_records::{PullRecords, Tags};
 use crate::limits;
 use crate::pod::spec::{image_volumes, spec_of};
@@ -45,8 +45,8 @@ impl OperationContext {
             let message = format!("Failed to apply default image tag {image:?}: {error}");
             return Err(failure("InvalidImageName", message));
         }
-        let keyring = self.keyring(order);
-        let secrets = keyring.of_image(image);
+        let credentials = self.credentials(order, image).await?;
+        let secrets = Vec::from_iter(&credentials);
         if policy != PullPolicy::Always {
             let found = self.runtime.image(image).await;
             let found = found.map_err(of_runtime("ImageInspectError"))?;
@@ -124,22 +124,32 @@ impl OperationContext {
         Ok(())
     }
 
-    /// Returns the credentials of the pod's pull secrets. Creates an event for unusable secrets.
-    fn keyring(&self, order: &Order) -> Keyring {
-        let secrets = order
+    /// Returns the credentials for an image from the pod's pull secrets. Creates an event for unusable secrets.
+    async fn credentials(&self, order: &Order, image: &str) -> Result<Vec<RegistryCredentials>, OrderFailure> {
+        let Some(pod) = order
             .pod
-            .as_deref()
-            .map_or(&[][..], |pod| &spec_of(pod).image_pull_secrets);
-        let (keyring, unusable) = read_secrets(&order.references, &order.identity.namespace, secrets);
+            .clone()
+            .filter(|pod| !spec_of(pod).image_pull_secrets.is_empty())
+        else {
+            return Ok(Vec::new());
+        };
+        let (own, image) = (order.clone(), image.to_owned());
+        let found = self.permits.compute(&order.identity.namespace, move || {
+            let secrets = &spec_of(&pod).image_pull_secrets;
+            let (keyring, unusable) = read_secrets(&own.references(), &own.identity.namespace, secrets);
+            (credentials_to_try(&keyring, &image), unusable.join(", "))
+        });
+        let (credentials, unusable) = found
+            .await
+            .map_err(|error| failure("ErrImagePull", error.to_string()))?;
         if !unusable.is_empty() {
             let message = format!(
-                "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
-                unusable.join(", ")
+                "Unable to retrieve some image pull secrets ({unusable}); attempting to pull the image may not succeed."
             );
             let event = PodEvent::warning("FailedToRetrieveImagePullSecret", message);
             self.events.tell(&order.identity, event);
         }
-        keyring
+        Ok(credentials)
     }
 
     /// Creates an event about an image, attached to the first container that uses it.
@@ -157,6 +167,18 @@ impl OperationContext {
     }
 }
 
+/// Returns the first credentials for an image, as far as they fit the limits.
+fn credentials_to_try(keyring: &Keyring, image: &str) -> Vec<RegistryCredentials> {
+    let mut bytes_left = limits::PULL_CREDENTIALS_MAX_BYTES;
+    let fits = |found: &&RegistryCredentials| {
+        let rest = bytes_left.checked_sub(found.username.len() + found.password.len());
+        bytes_left = rest.unwrap_or(bytes_left);
+        rest.is_some()
+    };
+    let first = keyring.of_image(image).into_iter().take(limits::PULL_CREDENTIALS_MAX);
+    first.filter(fits).cloned().collect()
+}
+
 /// Returns the credentials of pull secrets, and the names of the unusable ones.
 fn read_secrets<'a>(
     references: &References,
@@ -166,7 +188,7 @@ fn read_secrets<'a>(
     let mut keyring = Keyring::default();
     let mut unusable = Vec::new();
     let mut seen = std::collections::BTreeSet::new();
-    let mut size_bytes = 0;
+    let (mut size_bytes, mut entries) = (0, 0);
     for LocalObjectReference { name } in secrets {
         // A pod can name one large secret thousands of times.
         if !seen.insert(name) {
@@ -174,8 +196,12 @@ fn read_secrets<'a>(
         }
         let secret = references.secret(namespace, name).ok().flatten();
         let values = secret.into_iter().flat_map(|secret| secret.data.values());
-        size_bytes += values.map(bytes::Bytes::len).sum::<usize>();
-        let is_too_much = size_bytes > limits::PULL_SECRETS_MAX_BYTES;
+        size_bytes += values.clone().map(bytes::Bytes::len).sum::<usize>();
+        let is_too_large = size_bytes > limits::PULL_SECRETS_MAX_BYTES;
+        if !is_too_large {
+            entries += values.flatten().filter(|byte| matches!(byte, b'{' | b'[')).count();
+        }
+        let is_too_much = is_too_large || entries > limits::PULL_SECRETS_ENTRIES_MAX;
         if is_too_much || secret.is_none_or(|secret| keyring.add(secret).is_err()) {
             unusable.push(name.as_str());
         }
@@ -287,5 +313,35 @@ mod tests {
         }
         let named = ["a", "a", "b", "c"].map(|name| LocalObjectReference { name: name.to_owned() });
         assert_eq!(read_secrets(&references, "shop", &named).1, ["c"]);
+    }
+
+    #[test]
+    fn a_pull_keeps_few_and_small_credentials() {
+        for (count, password_bytes, expected) in [
+            (limits::PULL_SECRETS_ENTRIES_MAX - 1, 1, limits::PULL_CREDENTIALS_MAX),
+            (limits::PULL_SECRETS_ENTRIES_MAX, 1, 0),
+            (3, limits::PULL_CREDENTIALS_MAX_BYTES / 2, 2),
+        ] {
+            // The first hundred entries match the image.
+            let entry = |number: usize| {
+                let path = if number < 100 {
+                    "a".repeat(number)
+                } else {
+                    number.to_string()
+                };
+                format!(
+                    r#""reg.example/{path}":{{"password":"{}"}}"#,
+                    "x".repeat(password_bytes)
+                )
+            };
+            let text = format!("{{{}}}", Vec::from_iter((0..count).map(entry)).join(","));
+            let mut secret = Secret::default();
+            secret.data.insert(".dockercfg".to_owned(), text.into());
+            let mut references = References::default();
+            references.secrets.insert(Default::default(), secret.into());
+            let (keyring, _) = read_secrets(&references, "", &[LocalObjectReference::default()]);
+            let image = format!("reg.example/{}:1", "a".repeat(100));
+            assert_eq!(credentials_to_try(&keyring, &image).len(), expected, "{count}");
+        }
     }
 }

@@ -127,6 +127,8 @@ impl<'a> Machine<'a> {
     // Ending.
 
     fn end(&mut self, grace_seconds: i64) -> Option<Operation> {
+        // The journal may have been lost.
+        self.journal.has_data |= !self.input.observed.sandboxes.is_empty();
         if let Some(stop) = self.terminate(grace_seconds) {
             return Some(stop);
         }

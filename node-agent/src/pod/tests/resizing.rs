@@ -115,3 +115,14 @@ fn the_pods_own_limit_is_that_of_containers_without_one() {
     assert_eq!(reported(&world), "2Gi");
     assert_eq!(world.step(), "nothing");
 }
+
+#[test]
+fn other_resources_shorten_the_back_off() {
+    let mut world = running();
+    grant(&mut world, "1Gi");
+    world.observed.journal.containers.get_mut("a").unwrap().short_runs = 5;
+    for (memory, short_runs) in [("1Gi", 5), ("2Gi", 2)] {
+        grant(&mut world, memory);
+        assert_eq!(world.observed.journal.containers["a"].short_runs, short_runs);
+    }
+}
