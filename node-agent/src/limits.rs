@@ -359,6 +359,8 @@ pub(crate) const PROBE_QUICK_READS_MAX: usize = 16;
 pub(crate) const PROBE_READ_PAUSE: Duration = Duration::from_millis(20);
 /// Maximum size of the files in which a container's variables are looked up, in bytes. A file counts for each variable.
 pub(crate) const ENV_FILES_MAX_BYTES: usize = 16 * 1024 * 1024;
+/// Smallest size in bytes that is counted for one variable. Links can make even a failed search for its file slow.
+pub(crate) const ENV_FILE_MIN_BYTES: usize = 16 * 1024;
 /// Maximum size of a file from which environment variables are read, in bytes.
 pub(crate) const ENV_FILE_MAX_BYTES: u64 = 1024 * 1024;
 /// Maximum size of a container's termination message, in bytes, as in Kubernetes.
@@ -452,8 +454,8 @@ pub(crate) const CONNECTION_BLOCK_SECONDS: u32 = 30;
 pub(crate) const NETWORK_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum number of the kernel's rules for the network policies of one namespace on one node, in each address family.
 pub(crate) const POLICY_RULES_PER_NAMESPACE_MAX: usize = 50_000;
-/// Number of their rules that did not fit, from which no further one is tried.
-pub(crate) const POLICY_REFUSED_RULES_MAX: usize = 1_000;
+/// Number of rules, peers and ports that did not fit, from which no further rule is tried.
+pub(crate) const POLICY_REFUSED_ITEMS_MAX: usize = 100_000;
 /// Maximum size in bytes of their names and pod selectors. The agent compares these with each pod of the namespace.
 pub(crate) const POLICY_SELECTORS_MAX_BYTES: usize = 1 << 20;
 /// Smallest size in bytes that is counted for one policy.

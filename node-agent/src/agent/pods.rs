@@ -353,6 +353,12 @@ impl PodState {
         self.observed.containers.iter().map(target).collect()
     }
 
+    /// Returns false while a container starts that no list shows yet. A resize would miss it, and it would keep its old resources.
+    pub(in crate::agent) fn knows_its_runs(&self, list_taken: u64) -> bool {
+        let is_unseen = |scope: &Scope| matches!(scope, Scope::Container(name) if resize::present_run(&self.observed.containers, name).is_none());
+        list_taken > self.stale_until && !self.busy.keys().any(is_unseen)
+    }
+
     fn restarts_for_resources(&self, info: &ContainerInfo) -> bool {
         let spec = self.pod.iter().map(|pod| spec_of(pod));
         let mut containers = spec.flat_map(|spec| spec.containers.iter().chain(&spec.init_containers));
@@ -698,6 +704,21 @@ mod tests {
             state.busy.insert(Scope::Container("main".to_owned()), busy);
             assert_eq!(state.may_begin(&Scope::Volumes), may_update, "{sub_path:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_resize_waits_until_a_list_shows_a_started_container() {
+        let mut state = PodState::new(PodIdentity::default());
+        assert!(!state.knows_its_runs(0) && state.knows_its_runs(1));
+        let start = Busy {
+            operation: None,
+            journal: PodJournal::default(),
+            turn: SaveTurn::default(),
+            abort: tokio::spawn(async {}).abort_handle(),
+            kill_at: None,
+        };
+        state.busy.insert(Scope::Container("main".to_owned()), start);
+        assert!(!state.knows_its_runs(1));
     }
 
     #[test]

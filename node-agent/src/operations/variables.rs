@@ -126,7 +126,7 @@ fn read_all(volumes: &Path, wanted: Vec<FileKeySelector>) -> Result<EnvFiles, Co
     for file in wanted {
         let volume = join_component(volumes, &file.volume_name).map_err(io::Error::other);
         let bytes = volume.and_then(|volume| read_beneath(&volume, &file.path));
-        budget.spend(bytes.as_ref().map_or(0, Vec::len))?;
+        budget.spend(bytes.as_ref().map_or(0, Vec::len).max(limits::ENV_FILE_MIN_BYTES))?;
         let text = bytes.and_then(|bytes| String::from_utf8(bytes).map_err(io::Error::other));
         let text = text.map_err(|error| format!("failed to open environment variable file {:?}: {error}", file.path));
         // A container can replace the file at any time, so only the text that was counted is parsed.
@@ -214,5 +214,8 @@ mod tests {
         };
         assert!(read_all(directory.path(), vec![file.clone(); 32]).is_ok());
         assert!(read_all(directory.path(), vec![file; 33]).is_err());
+        let most = limits::ENV_FILES_MAX_BYTES / limits::ENV_FILE_MIN_BYTES;
+        let read_absent = |count| read_all(directory.path(), vec![FileKeySelector::default(); count]);
+        assert!(read_absent(most).is_ok() && read_absent(most + 1).is_err());
     }
 }

@@ -15,6 +15,7 @@ impl Driver {
     pub(super) fn resize(&mut self, uid: &str) {
         let state = self.pods.get(uid);
         let state = state.filter(|state| state.takes_room() && !state.is_ending());
+        let state = state.filter(|state| state.knows_its_runs(self.list_taken));
         let Some((pod, wants)) = state.and_then(|state| Some((state.pod.as_deref()?, state.wants.clone()?))) else {
             return;
         };

@@ -191,7 +191,7 @@ type NamedPorts<'a> = BTreeMap<&'a str, Vec<&'a LocalPort>>;
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     rules: usize,
-    refused_rules: usize,
+    refused_items: usize,
     sets: BTreeSet<String>,
 }
 
@@ -251,14 +251,14 @@ impl PolicyChains {
             };
             let mut is_complete = true;
             for rule in rules {
-                if usage.refused_rules >= limits::POLICY_REFUSED_RULES_MAX {
+                if usage.refused_items >= limits::POLICY_REFUSED_ITEMS_MAX {
                     is_complete = false;
                     break;
                 }
                 if usage.admit(rule, &named, direction) {
                     chains.allow(policy, rule, (&named, direction, family), name);
                 } else {
-                    usage.refused_rules += 1;
+                    usage.refused_items += 1 + rule.peer_sets.len() + rule.blocks.len() + rule.ports.len();
                     is_complete = false;
                 }
             }
@@ -402,7 +402,7 @@ mod tests {
     #[test]
     fn a_full_namespace_stops_trying_rules() {
         let policy = NetworkPolicyRules {
-            ingress: vec![NetworkPolicyRule::default(); 2 * limits::POLICY_REFUSED_RULES_MAX],
+            ingress: vec![NetworkPolicyRule::default(); 2 * limits::POLICY_REFUSED_ITEMS_MAX],
             ..NetworkPolicyRules::default()
         };
         let mut usage = Usage {
@@ -412,8 +412,8 @@ mod tests {
         let target = (&LocalPod::default(), Direction::Ingress, Family::V4);
         let chains = PolicyChains::new(&[&policy], target, "chain", &mut usage);
         assert_eq!(
-            (chains.incomplete.len(), usage.refused_rules),
-            (1, limits::POLICY_REFUSED_RULES_MAX)
+            (chains.incomplete.len(), usage.refused_items),
+            (1, limits::POLICY_REFUSED_ITEMS_MAX)
         );
     }
 }
