@@ -318,7 +318,7 @@ pub const USER_NAME_MAX_BYTES: usize = 256;
 /// Longest token of a service account, in bytes.
 pub const ACCOUNT_TOKEN_MAX_BYTES: usize = 16 << 10;
 
-/// Maximum size of the rules in the answer to a `SelfSubjectRulesReview`, in bytes of protobuf.
+/// Maximum size of the rules in the answer to a `SelfSubjectRulesReview`, in bytes with a minimum for each value.
 pub const REVIEWED_RULES_MAX_BYTES: usize = 1 << 20;
 
 /// Maximum number of verified tokens whose signature is not checked again.

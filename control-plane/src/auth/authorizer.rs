@@ -12,7 +12,6 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use prost::Message;
 use tokio::sync::watch;
 use trireme_logic::{
     audit::Target,
@@ -400,7 +399,7 @@ impl fmt::Debug for Authorizer {
 fn add_within_limit<'a>(rules: &mut Vec<PolicyRule>, more: impl Iterator<Item = &'a PolicyRule>) -> bool {
     let mut bytes = 0;
     for rule in more {
-        bytes += rule.encoded_len();
+        bytes += rbac::counted_bytes(rule);
         if bytes > REVIEWED_RULES_MAX_BYTES {
             return false;
         }
@@ -615,6 +614,7 @@ mod tests {
         use trireme_logic::world::{Mutation, World};
         use trireme_proto::api::rbac::v1::{Role, RoleBinding};
 
+        // The user `small` has both roles, and the large one comes first.
         let mut world = World::new();
         for (name, names) in [("small", 1_000), ("large", 3_000)] {
             let meta = json!({"namespace": "shop", "name": name});
@@ -624,7 +624,7 @@ mod tests {
                 json!({"kind": "Role", "name": name}),
                 json!({"kind": "User", "name": name}),
             );
-            let binding = json!({"metadata": meta, "roleRef": role_ref, "subjects": [subject]});
+            let binding = json!({"metadata": meta, "roleRef": role_ref, "subjects": [subject, {"kind": "User", "name": "small"}]});
             let binding: RoleBinding = from_value(binding).expect("a binding");
             world.apply(Mutation::Put(Arc::new(role)), world.revision() + 1);
             world.apply(Mutation::Put(Arc::new(binding)), world.revision() + 1);

@@ -61,7 +61,11 @@ impl RawRequest<'_> {
         if !is_range || !self.resource.name.is_empty() {
             return None;
         }
-        let terms = self.field_selector.split(',');
+        // Strangers get this far, too. A name in a later term grants nothing.
+        let terms = self
+            .field_selector
+            .split(',')
+            .take(trireme_proto::limits::SELECTOR_REQUIREMENTS_MAX);
         terms
             .filter_map(|term| term.trim().strip_prefix(field))
             .find_map(|name| {

@@ -37,10 +37,12 @@ impl AskedAuthorizer for UserPermissions<'_> {
                 self.authorizer.explain(user, access)
             }
         };
+        let is_unsure = reason.is_none()
+            && matches!(&request.target, AccessTarget::Resource(target) if self.authorizer.skips_large_roles(&target.namespace));
         Decision {
             is_allowed: reason.is_some(),
             reason: reason.unwrap_or_default(),
-            error: None,
+            error: is_unsure.then(|| "the roles of this namespace take too long to check".to_owned()),
         }
     }
 }

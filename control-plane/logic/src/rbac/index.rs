@@ -137,8 +137,15 @@ impl Summary {
     }
 }
 
-fn counted_bytes(rule: &PolicyRule) -> usize {
-    let lists = [&rule.verbs, &rule.api_groups, &rule.resources, &rule.resource_names];
+/// Returns the size of a rule in bytes, with a minimum for each value.
+pub fn counted_bytes(rule: &PolicyRule) -> usize {
+    let lists = [
+        &rule.non_resource_urls,
+        &rule.verbs,
+        &rule.api_groups,
+        &rule.resources,
+        &rule.resource_names,
+    ];
     lists
         .into_iter()
         .flatten()
@@ -278,20 +285,23 @@ impl RbacIndex {
         for (kind, name, bindings) in self.bindings_of(user) {
             for binding in bindings.in_namespace(namespace) {
                 let role = &self.roles[binding.role];
-                let must_read = may_apply(role.summary) && !seen.contains(&binding.role);
-                if !binding.key.namespace.is_empty() {
-                    let bytes = DECISION_ITEM_MIN_BYTES + if must_read { role.bytes } else { 0 };
-                    let Some(rest) = bytes_left.checked_sub(bytes) else {
-                        outcome = Err(TooCostly);
-                        break;
-                    };
-                    bytes_left = rest;
-                }
-                if must_read {
-                    if role.rules.iter().flatten().any(&is_allowed) {
-                        return Ok(Some(self.grant(kind, name, binding)));
+                let mut fits = |bytes: usize| {
+                    let rest = bytes_left.checked_sub(if binding.key.namespace.is_empty() { 0 } else { bytes });
+                    match rest {
+                        Some(rest) => bytes_left = rest,
+                        None => outcome = Err(TooCostly),
                     }
-                    seen.insert(binding.role);
+                    rest.is_some()
+                };
+                if !fits(DECISION_ITEM_MIN_BYTES) {
+                    break;
+                }
+                if may_apply(role.summary)
+                    && seen.insert(binding.role)
+                    && fits(role.bytes)
+                    && role.rules.iter().flatten().any(&is_allowed)
+                {
+                    return Ok(Some(self.grant(kind, name, binding)));
                 }
             }
         }

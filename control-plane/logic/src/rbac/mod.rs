@@ -11,7 +11,7 @@ mod rule;
 
 pub use self::{
     escalation::{EscalationError, check_escalation, is_only_released},
-    index::{Grant, RbacIndex, SubjectKind, TooCostly},
+    index::{Grant, RbacIndex, SubjectKind, TooCostly, counted_bytes},
     rule::{allows, allows_path},
 };
 

@@ -164,6 +164,8 @@ impl RestService {
         let answer = answer_review(identity, namespace, review, &self.tokens, now).await?;
         let format = Accepted::negotiate_whole(&text(&parts.headers, header::ACCEPT))?;
         let bytes = review_bytes(&*answer, format)?;
+        // It can be many times larger than its bytes, and the next step can wait.
+        drop(answer);
         let options = ResponseOptions::of(parts, query);
         let mut response = created(Effort::of_caller(identity), options, format, bytes).await?;
         let room = self.registry.room_of_caller(identity, size_bytes(&response))?;
