@@ -373,6 +373,11 @@ pub const CLUSTER_PEERS_BYTES: usize = 256 << 10;
 pub const NAMESPACE_PEERS_BYTES: usize = 2 << 20;
 /// Maximum size in bytes of all peers with selectors in one namespace, with the repeated ones. Each change of a policy hashes them.
 pub const REPEATED_PEERS_BYTES: usize = 4 << 20;
+/// Maximum number of rules, peers, ports and exceptions that agents get of the network policies of one namespace. Each takes about 100
+/// bytes there.
+pub const NETWORK_POLICY_ITEMS: usize = 200_000;
+/// Maximum size in bytes of the pod selectors that agents get of these policies.
+pub const NETWORK_POLICY_SELECTORS_BYTES: usize = 1 << 20;
 /// Smallest size in bytes that is counted for one peer.
 pub const PEER_MIN_BYTES: usize = 256;
 /// Removed items of the network state that are remembered for agents which are behind. Items are a few hundred bytes.

@@ -13,7 +13,7 @@ use trireme_proto::{
         discovery::v1::{Endpoint, EndpointSlice},
         networking::v1::{
             NetworkPolicy, NetworkPolicyEgressRule, NetworkPolicyIngressRule, NetworkPolicyPeer, NetworkPolicyPort,
-            ServiceCidr,
+            NetworkPolicySpec, ServiceCidr,
         },
     },
     v1::{
@@ -26,6 +26,7 @@ use super::{
     claims::Claim,
     load_balancing,
     peers::{PeerSelector, PeerSets},
+    policy_room::{Omission, Omissions},
     settings::{NAME, NAMESPACE, NetworkSettings},
     shared_claims::{lost_claims, sharing_with},
 };
@@ -152,7 +153,13 @@ pub(crate) fn all_keys(world: &World, sets: &PeerSets) -> BTreeSet<ItemKey> {
 
 /// The value of an item; `None` if there is no such item.
 #[must_use]
-pub(crate) fn value(world: &World, sets: &PeerSets, settings: &NetworkSettings, key: &ItemKey) -> Option<Value> {
+pub(crate) fn value(
+    world: &World,
+    sets: &PeerSets,
+    omissions: &Omissions,
+    settings: &NetworkSettings,
+    key: &ItemKey,
+) -> Option<Value> {
     match key {
         ItemKey::Settings => Some(Value::Settings(settings_item(settings))),
         ItemKey::Node(name) => world
@@ -164,7 +171,7 @@ pub(crate) fn value(world: &World, sets: &PeerSets, settings: &NetworkSettings, 
         }
         ItemKey::Policy(key) => world
             .get::<NetworkPolicy>(key)
-            .map(|found| Value::Policy(policy(found))),
+            .map(|found| Value::Policy(policy(found, omissions.get(key)))),
         ItemKey::Pod(key) => pod(world, sets, world.get::<Pod>(key)?).map(Value::Pod),
     }
 }
@@ -390,19 +397,26 @@ fn target(endpoint: &Endpoint, numbers: &[u32]) -> Option<NetworkEndpoint> {
     })
 }
 
-fn policy(policy: &NetworkPolicy) -> NetworkPolicyRules {
-    let (meta, spec) = (metadata_of(policy), policy.spec.clone().unwrap_or_default());
+fn policy(policy: &NetworkPolicy, omission: Option<Omission>) -> NetworkPolicyRules {
+    let empty = NetworkPolicySpec::default();
+    let (meta, spec) = (metadata_of(policy), policy.spec.as_ref().unwrap_or(&empty));
+    let (ingress, egress, selector): (&[_], &[_], _) = match omission {
+        None => (&spec.ingress, &spec.egress, &spec.pod_selector),
+        Some(Omission::Rules) => (&[], &[], &spec.pod_selector),
+        Some(Omission::RulesAndSelector) => (&[], &[], &None),
+    };
     let isolates = |direction: &str| spec.policy_types.iter().any(|named| named == direction);
     let incoming = |item: &NetworkPolicyIngressRule| rule(&item.from, &item.ports, &meta.namespace);
     let outgoing = |item: &NetworkPolicyEgressRule| rule(&item.to, &item.ports, &meta.namespace);
     NetworkPolicyRules {
         namespace: meta.namespace.clone(),
         name: meta.name.clone(),
-        pod_selector: spec.pod_selector.clone(),
+        pod_selector: selector.clone(),
         isolates_ingress: isolates("Ingress") || spec.policy_types.is_empty(),
         isolates_egress: isolates("Egress") || (spec.policy_types.is_empty() && !spec.egress.is_empty()),
-        ingress: spec.ingress.iter().map(incoming).collect(),
-        egress: spec.egress.iter().map(outgoing).collect(),
+        ingress: ingress.iter().map(incoming).collect(),
+        egress: egress.iter().map(outgoing).collect(),
+        is_truncated: omission.is_some(),
     }
 }
 

@@ -6,6 +6,7 @@ pub mod claims;
 mod items;
 pub(crate) mod load_balancing;
 mod peers;
+mod policy_room;
 pub mod settings;
 pub mod shared_claims;
 pub mod state;

@@ -15,6 +15,7 @@ use trireme_proto::{
 use super::{
     items::{self, ItemKey},
     peers::PeerSets,
+    policy_room::Omissions,
     settings::NetworkSettings,
 };
 use crate::{
@@ -26,6 +27,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct NetworkState {
     sets: PeerSets,
+    omissions: Omissions,
     items: BTreeMap<Arc<ItemKey>, Item>,
     /// Items by the number of their last change.
     order: BTreeMap<u64, Arc<ItemKey>>,
@@ -78,6 +80,7 @@ impl NetworkState {
     /// Makes every item anew. The state then covers `revision`.
     pub fn rebuild(&mut self, world: &World, revision: i64) {
         self.sets = PeerSets::of(world);
+        self.omissions = Omissions::of(world);
         let mut keys = items::all_keys(world, &self.sets);
         keys.extend(self.items.keys().map(Arc::as_ref).cloned());
         self.update(world, &keys);
@@ -93,6 +96,8 @@ impl NetworkState {
             policies_changed |= change.of::<NetworkPolicy>().is_some();
         }
         if policies_changed {
+            let before = std::mem::replace(&mut self.omissions, Omissions::of(world));
+            keys.extend(before.differing(&self.omissions).cloned().map(ItemKey::Policy));
             let sets = PeerSets::of(world);
             if sets != self.sets {
                 self.sets = sets;
@@ -148,7 +153,7 @@ impl NetworkState {
         }
         let settings = NetworkSettings::of(world);
         for key in keys {
-            let value = items::value(world, &self.sets, &settings, key);
+            let value = items::value(world, &self.sets, &self.omissions, &settings, key);
             let is_removed = value.is_none();
             let entry = encode(key, value);
             match self.items.get(key) {

@@ -329,3 +329,36 @@ fn a_step_continues_with_the_current_entries() {
     let removal = changed.iter().position(is_removal).expect("a removal");
     assert_eq!(NetworkState::default().entry(&step.entries[removal]), changed[removal]);
 }
+
+#[test]
+fn policies_beyond_the_limits_of_their_namespace_isolate_and_allow_nothing() {
+    use crate::limits::{NETWORK_POLICY_ITEMS, NETWORK_POLICY_SELECTORS_BYTES};
+
+    let put = |cluster: &mut Cluster, (namespace, name): (&str, &str), rules: usize, label: &str| {
+        let spec = json!({"podSelector": {"matchLabels": {"app": label}}, "egress": [{}]});
+        let object = json!({"metadata": {"namespace": namespace, "name": name}, "spec": spec});
+        let mut policy: NetworkPolicy = decode_value(&object).expect("a policy").value;
+        let egress = &mut policy.spec.get_or_insert_default().egress;
+        egress.resize(rules, egress[0].clone());
+        cluster.apply(Mutation::Put(std::sync::Arc::new(policy)));
+    };
+    let (mut cluster, mut agent) = (Cluster::default(), Agent::default());
+    put(&mut cluster, ("bank", "b"), 1, "web");
+    put(&mut cluster, ("shop", "b"), 1, "web");
+    let (long, whole) = ("x".repeat(NETWORK_POLICY_SELECTORS_BYTES), (1, true, false));
+    for (rules, label, expected) in [
+        (NETWORK_POLICY_ITEMS, "web", (0, true, true)),
+        (1, &long, (0, false, true)),
+        (NETWORK_POLICY_ITEMS - 1, "web", whole),
+    ] {
+        put(&mut cluster, ("bank", "a"), rules, label);
+        agent.follow(&cluster);
+        let seen = ["policy/bank/b", "policy/shop/b"].map(|key| match &agent.items[key] {
+            Value::Policy(policy) if policy.isolates_egress => {
+                (policy.egress.len(), policy.pod_selector.is_some(), policy.is_truncated)
+            }
+            other => panic!("{other:?} does not isolate"),
+        });
+        assert_eq!(seen, [expected, whole]);
+    }
+}

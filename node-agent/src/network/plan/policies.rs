@@ -249,7 +249,7 @@ impl PolicyChains {
                 Direction::Ingress => &policy.ingress,
                 Direction::Egress => &policy.egress,
             };
-            let mut is_complete = true;
+            let mut is_complete = !policy.is_truncated;
             for rule in rules {
                 if usage.refused_items >= limits::POLICY_REFUSED_ITEMS_MAX {
                     is_complete = false;

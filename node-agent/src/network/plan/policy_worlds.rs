@@ -193,6 +193,7 @@ fn policy(random: &mut Random, number: usize) -> NetworkPolicyRules {
         isolates_egress: random.below(3) > 0,
         ingress,
         egress,
+        is_truncated: false,
     }
 }
 
