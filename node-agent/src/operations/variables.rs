@@ -14,6 +14,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
+use std::sync::Arc;
 use trireme_proto::api::core::v1::{Container, FileKeySelector, Pod};
 
 /// Returns the files that a container's variables refer to.
@@ -37,18 +38,25 @@ impl OperationContext {
             return Ok(());
         };
         let refused = |message: String| failure("CreateContainerConfigError", message);
-        let variables = StartVariables {
-            services: self.service_variables(pod, &order.identity.namespace).await,
-            files: self.read_files(order, selectors(container)).await.map_err(refused)?,
-        };
-        let context = Context {
-            pod,
-            references: &order.references(),
-            node: &self.node,
-            pod_addresses: self.node.addresses_of(pod, &order.pod_addresses),
-            at_start: Some(&variables),
-        };
-        apply(&context, container, image_bytes, config).map_err(|problem| refused(problem.to_string()))
+        let directory = self.layout.pod(&order.identity.uid);
+        let volumes = directory.map_err(|error| refused(error.to_string()))?.join("volumes");
+        let services = self.service_variables(pod, &order.identity.namespace).await;
+        let (pod, node, container) = (Arc::clone(pod), Arc::clone(&self.node), container.clone());
+        let (own, mut resolved) = (order.clone(), config.clone());
+        let work = self.permits.compute(&order.identity.namespace, move || {
+            let files = read_all(&volumes, selectors(&container))?;
+            let context = Context {
+                pod: &pod,
+                references: &own.references(),
+                node: &node,
+                pod_addresses: node.addresses_of(&pod, &own.pod_addresses),
+                at_start: Some(&StartVariables { services, files }),
+            };
+            apply(&context, &container, image_bytes, &mut resolved).map(|()| resolved)
+        });
+        let resolved = work.await.map_err(|error| refused(error.to_string()))?;
+        *config = resolved.map_err(|problem| refused(problem.0))?;
+        Ok(())
     }
 
     async fn service_variables(&self, pod: &Pod, namespace: &str) -> Vec<(String, String)> {
@@ -61,19 +69,6 @@ impl OperationContext {
         }
         let has_links = spec_of(pod).enable_service_links.unwrap_or(true);
         service_env::variables(&self.network.read(), namespace, has_links)
-    }
-
-    async fn read_files(&self, order: &Order, wanted: Vec<FileKeySelector>) -> Result<EnvFiles, String> {
-        if wanted.is_empty() {
-            return Ok(EnvFiles::new());
-        }
-        let directory = self.layout.pod(&order.identity.uid);
-        let volumes = directory.map_err(|error| error.to_string())?.join("volumes");
-        let files = self
-            .permits
-            .compute(&order.identity.namespace, move || read_all(&volumes, wanted))
-            .await;
-        files.map_err(|error| error.to_string())?.map_err(|problem| problem.0)
     }
 }
 
