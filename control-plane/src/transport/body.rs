@@ -251,7 +251,9 @@ pub(super) struct Paced {
     message_bytes: usize,
     held: Held,
     patience: Duration,
-    /// Time by which the started message must be complete.
+    /// True while a call waits for the message that names its request. Without a deadline it would outlive the caller's certificate.
+    awaits_request: bool,
+    /// Time by which that message, or a started one, must be complete.
     deadline: Option<Pin<Box<Sleep>>>,
     /// The caller, until the body is first read from. `None` if the connection has identified it.
     sender: Option<BodySender>,
@@ -279,10 +281,16 @@ impl Paced {
         } else {
             Place::Whole
         };
+        let messages = Messages::of_call(head.uri.path());
+        let begins_with_request = matches!(
+            head.uri.path(),
+            "/trireme.v1.Resources/OpenStream" | "/trireme.v1.Upgrades/BeginUpgrade"
+        );
         Self {
             inner,
             place,
-            messages: Messages::of_call(head.uri.path()),
+            messages,
+            awaits_request: messages == Messages::One || begins_with_request,
             nesting: Nesting::of_call(head.uri.path()),
             items: None,
             message_bytes: 0,
@@ -352,7 +360,6 @@ impl Paced {
                 Place::Prefix { bytes, length } => {
                     if *bytes == 0 {
                         // A message has started, so the one before it has been read.
-                        self.deadline = None;
                         self.message_bytes = 0;
                         if self.messages != Messages::Lasting {
                             self.held.give_back();
@@ -396,11 +403,12 @@ impl Paced {
                 Place::End => return Err(Status::invalid_argument("this call takes only one message")),
             }
             if self.place == (Place::Message { missing: 0 }) {
-                self.place = match self.messages {
-                    Messages::One => Place::End,
-                    Messages::Frames | Messages::Lasting | Messages::Many => Place::BETWEEN,
-                };
-                self.deadline = None;
+                if self.messages == Messages::One {
+                    // The handler begins at the end of the body, so the deadline stays.
+                    self.place = Place::End;
+                } else {
+                    (self.place, self.awaits_request, self.deadline) = (Place::BETWEEN, false, None);
+                }
             }
         }
         Ok(())
@@ -424,8 +432,7 @@ impl Body for Paced {
             Poll::Ready(Some(Err(error))) => Poll::Ready(Some(Err(error.into()))),
             Poll::Ready(None) => Poll::Ready(None),
             Poll::Pending if this.place == Place::PassedOn => Poll::Pending,
-            // A call that waits for its only message would outlive the caller's certificate.
-            Poll::Pending if this.place == Place::BETWEEN && this.messages != Messages::One => Poll::Pending,
+            Poll::Pending if this.place == Place::BETWEEN && !this.awaits_request => Poll::Pending,
             Poll::Pending => {
                 let patience = this.patience;
                 let deadline = this

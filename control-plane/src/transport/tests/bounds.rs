@@ -236,10 +236,13 @@ async fn a_message_that_does_not_go_on_ends_its_call_and_no_other() {
     };
     let server = TestServer::start_within(AllowedClients::Anyone, bounds).await;
     let admin = channel(&server.admin()).await;
-    for begun in [vec![0], vec![0, 0, 0], part(100, 0), part(100, 99)] {
+    for begun in [vec![0], vec![0, 0, 0], part(100, 0), part(100, 99), part(0, 0)] {
         assert_eq!(status_of(&admin, unfinished(begun)).await, Code::DeadlineExceeded);
         discover(&admin).await.expect("the connection serves on");
     }
+    let mut stream = unfinished(Bytes::new());
+    *stream.uri_mut() = http::Uri::from_static("/trireme.v1.Resources/OpenStream");
+    assert_eq!(status_of(&admin, stream).await, Code::DeadlineExceeded);
 }
 
 #[tokio::test]

@@ -24,9 +24,6 @@ pub(super) async fn open(
 ) -> Result<Response<BoxStream<'static, Result<StreamFrame, Status>>>, Status> {
     let identity = caller_of(&request)?.clone();
     let mut frames = request.into_inner();
-    // A call that waits for its target would outlive the caller's certificate.
-    let first = tokio::time::timeout(crate::limits::MESSAGE_READ_TIMEOUT, frames.message()).await;
-    let first = first.map_err(|_| Status::deadline_exceeded("the first frame of the stream did not come in time"))?;
     let Some(StreamFrame {
         frame:
             Some(Frame::Target(StreamTarget {
@@ -34,7 +31,7 @@ pub(super) async fn open(
                 pod,
                 action: Some(action),
             })),
-    }) = first?
+    }) = frames.message().await?
     else {
         return Err(ApiError::bad_request("the first frame of a stream must name its target").into());
     };
