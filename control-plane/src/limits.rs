@@ -383,11 +383,12 @@ pub const PERMISSIONS_WAIT: Duration = Duration::from_secs(1);
 
 /// Time for the arrival of a body from which the permission of its request is checked again.
 pub const SLOW_BODY: Duration = Duration::from_secs(1);
-/// Debt of a namespace for each unit of time that costly checks of its roles take. They get a quarter of one thread.
+/// Debt of a namespace for each unit of time that costly checks of its roles take. All namespaces together get a quarter of
+/// one thread.
 pub const CHECK_COST_FACTOR: u32 = 4;
 /// Longest time that is counted for one check. The process can be paused during it.
 pub const CHECK_COUNTED_MAX: Duration = Duration::from_millis(250);
-/// Debt above which a costly decision denies the access.
+/// Debt above which requests that need a costly decision get status 429.
 pub const DECISION_DEBT_MAX: Duration = Duration::from_millis(400);
 /// Debt above which writes of roles and bindings get status 429.
 pub const GRANT_DEBT_MAX: Duration = Duration::from_secs(2);

@@ -304,25 +304,29 @@ impl Authorizer {
         compute(&self.index.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn decide<'a>(&self, index: &'a RbacIndex, user: &UserInfo, access: Access<'_>) -> Option<Grant<'a>> {
-        match index.decide_cheaply(user, access) {
-            Ok(grant) => grant,
-            Err(TooCostly) => self
-                .costly_decisions
-                .run(access.namespace, || index.decide(user, access))?,
+    fn decide<'a>(
+        &self,
+        index: &'a RbacIndex,
+        user: &UserInfo,
+        access: Access<'_>,
+    ) -> Result<Option<Grant<'a>>, TooCostly> {
+        index.decide_cheaply(user, access).or_else(|error| {
+            let decide = || index.decide(user, access);
+            self.costly_decisions.run(access.namespace, decide).ok_or(error)
+        })
+    }
+
+    /// Returns true if the user may access the resource. Fails while the namespace has used up its time for costly decisions.
+    pub(crate) fn try_may(&self, user: &UserInfo, access: Access<'_>) -> Result<bool, TooCostly> {
+        if may_by_standing(user, access) || self.may_as_node(user, access) {
+            return Ok(true);
         }
+        self.read(|index| Ok(self.decide(index, user, access)?.is_some()))
     }
 
-    /// Returns true if the large roles of a namespace grant nothing at the moment.
-    pub(super) fn skips_large_roles(&self, namespace: &str) -> bool {
-        self.costly_decisions.is_exhausted(namespace)
-    }
-
-    /// Returns true if the user may access the resource.
+    /// Returns the same, and false for a failure. Decisions without a namespace never fail.
     pub(crate) fn may(&self, user: &UserInfo, access: Access<'_>) -> bool {
-        may_by_standing(user, access)
-            || self.may_as_node(user, access)
-            || self.read(|index| self.decide(index, user, access).is_some())
+        self.try_may(user, access) == Ok(true)
     }
 
     /// Returns true if the user may use a path outside the resources.
@@ -331,11 +335,11 @@ impl Authorizer {
     }
 
     /// Returns the reason why the user may access the resource, or `None` if it may not.
-    pub(crate) fn explain(&self, user: &UserInfo, access: Access<'_>) -> Option<String> {
+    pub(crate) fn explain(&self, user: &UserInfo, access: Access<'_>) -> Result<Option<String>, TooCostly> {
         if may_by_standing(user, access) || self.may_as_node(user, access) {
-            return Some(String::new());
+            return Ok(Some(String::new()));
         }
-        self.read(|index| self.decide(index, user, access).map(|grant| grant.to_string()))
+        self.read(|index| Ok(self.decide(index, user, access)?.map(|grant| grant.to_string())))
     }
 
     /// Returns the reason why the user may use the path, or `None` if it may not.
@@ -385,7 +389,14 @@ impl Authorizer {
         self.read(|index| {
             self.grants
                 .run(namespace, || check_escalation(index, user, object, old))
+                .or_else(|| rbac::is_cheaply_exempt(index, user, object, old).then_some(Ok(())))
         })
+    }
+}
+
+impl From<TooCostly> for ApiError {
+    fn from(error: TooCostly) -> Self {
+        Self::too_many_requests(format!("too many requests: {error}"), DECISION_DEBT_MAX)
     }
 }
 
@@ -616,9 +627,9 @@ mod tests {
 
         // The user `small` has both roles, and the large one comes first.
         let mut world = World::new();
-        for (name, names) in [("small", 1_000), ("large", 3_000)] {
+        for (name, verbs) in [("small", 1_000), ("large", 3_000)] {
             let meta = json!({"namespace": "shop", "name": name});
-            let rule = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"], "resourceNames": vec!["web"; names]});
+            let rule = json!({"verbs": vec!["*"; verbs], "apiGroups": ["*"], "resources": ["*"]});
             let role: Role = from_value(json!({"metadata": meta, "rules": [rule]})).expect("a role");
             let (role_ref, subject) = (
                 json!({"kind": "Role", "name": name}),
@@ -637,11 +648,23 @@ mod tests {
             namespace: "shop",
             ..access("get", "", "pods", "web")
         };
-        for (namespace, expected) in [("bank", [true, true]), ("shop", [true, false])] {
+        let role: Role = from_value(json!({"metadata": {"namespace": "shop", "name": "new"}})).expect("a role");
+        for (namespace, of_large) in [("bank", Ok(true)), ("shop", Err(TooCostly))] {
             authorizer.costly_decisions.charge(namespace, DECISION_DEBT_MAX);
-            let users = ["small", "large"].map(|name| user(name, Vec::new()));
-            assert_eq!(users.each_ref().map(|user| authorizer.may(user, access)), expected);
-            assert_eq!(users.map(|user| authorizer.explain(&user, access).is_some()), expected);
+            (0..3).for_each(|_| authorizer.grants.charge(namespace, GRANT_DEBT_MAX));
+            for (name, expected) in [("small", Ok(true)), ("large", of_large)] {
+                let user = user(name, Vec::new());
+                assert_eq!(authorizer.try_may(&user, access), expected);
+                assert_eq!(authorizer.may(&user, access), expected.is_ok());
+                assert_eq!(
+                    authorizer.explain(&user, access).map(|reason| reason.is_some()),
+                    expected
+                );
+                assert_eq!(
+                    authorizer.check_escalation(&user, &role, None).is_some(),
+                    expected.is_ok()
+                );
+            }
         }
     }
 }

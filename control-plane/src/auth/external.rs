@@ -25,9 +25,9 @@ pub(crate) async fn authorize_external(
     identity.note(|notes| notes.set_external(raw.verb, resource));
     let mut access = access_to(raw.verb, resource);
     access.name = raw.selected_name().unwrap_or(access.name);
-    if !identity.may(access) {
+    if !identity.try_may(access)? {
         identity.authorizer().reach(revision).await;
-        if !identity.may(access) {
+        if !identity.try_may(access)? {
             let is_stranger = identity.role() == Role::Anonymous;
             return Err(if is_stranger {
                 no_credentials()
@@ -50,7 +50,11 @@ pub(crate) async fn authorize_external(
     };
     let refusal = move |identity: &Identity| {
         let access = access_to(verb, &named);
-        (!identity.may(access)).then(|| forbidden_access(identity, access))
+        match identity.try_may(access) {
+            Ok(true) => None,
+            Ok(false) => Some(forbidden_access(identity, access)),
+            Err(error) => Some(error),
+        }
     };
     Ok(PermissionEnd::at(
         permission_lost(identity.clone(), refusal, now.seconds).boxed(),

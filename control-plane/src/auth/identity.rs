@@ -224,7 +224,12 @@ impl Identity {
         self.permissions.authorizer()
     }
 
-    /// Returns true if the caller may access the resource.
+    /// Returns true if the caller may access the resource. Fails as [`Authorizer::try_may`] does.
+    pub(crate) fn try_may(&self, access: Access<'_>) -> Result<bool, ApiError> {
+        Ok(self.authorizer().try_may(&self.user, access)?)
+    }
+
+    /// Returns the same, and false for a failure.
     pub(crate) fn may(&self, access: Access<'_>) -> bool {
         self.authorizer().may(&self.user, access)
     }

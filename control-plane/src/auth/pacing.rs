@@ -1,4 +1,4 @@
-//! Limits the share of time that costly checks of one namespace's roles take (I9).
+//! Limits the share of time that costly checks of roles take (I9).
 //!
 //! A check runs on a worker thread, and its cost grows with roles that a tenant can write. The namespace of the roles pays, because
 //! a tenant can bind them to any caller. Nothing waits here: a watch would go on delivering while its check waits.
@@ -34,7 +34,7 @@ impl CheckPacing {
     }
 
     /// Returns true if the namespace has used up its share.
-    pub(super) fn is_exhausted(&self, namespace: &str) -> bool {
+    fn is_exhausted(&self, namespace: &str) -> bool {
         let latest = Instant::now() + self.debt_max;
         self.lock().get(namespace).is_some_and(|paid_at| *paid_at > latest)
     }
@@ -42,7 +42,10 @@ impl CheckPacing {
     pub(super) fn charge(&self, namespace: &str, time: Duration) {
         let (mut all, now) = (self.lock(), Instant::now());
         all.retain(|_, paid_at| *paid_at > now);
-        *all.entry(namespace.to_owned()).or_insert(now) += time.min(CHECK_COUNTED_MAX) * CHECK_COST_FACTOR;
+        // The namespaces with debts divide one share equally, because one tenant can have many.
+        let debtors = all.len() + usize::from(!all.contains_key(namespace));
+        let factor = CHECK_COST_FACTOR.saturating_mul(u32::try_from(debtors).unwrap_or(u32::MAX));
+        *all.entry(namespace.to_owned()).or_insert(now) += time.min(CHECK_COUNTED_MAX) * factor;
     }
 
     /// Runs a check; `None` if the namespace has used up its share.
@@ -74,5 +77,24 @@ mod tests {
         assert!(!pacing.is_exhausted("bank"));
         tokio::time::advance(GRANT_DEBT_MAX).await;
         assert!(!pacing.is_exhausted("shop"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_namespaces_get_no_more_time_than_one() {
+        let (pacing, step, steps) = (CheckPacing::new(GRANT_DEBT_MAX), Duration::from_millis(10), 12_000);
+        let mut checks = [0; 12];
+        for number in (0..checks.len()).cycle().take(steps) {
+            let namespace = number.to_string();
+            if !pacing.is_exhausted(&namespace) {
+                pacing.charge(&namespace, step);
+                checks[number] += 1;
+            }
+            tokio::time::advance(step).await;
+        }
+        let share = steps / checks.len() / CHECK_COST_FACTOR as usize;
+        assert!(
+            checks.iter().all(|count| (share..share * 11 / 10).contains(count)),
+            "{checks:?}"
+        );
     }
 }

@@ -11,7 +11,7 @@ use trireme_logic::{
     kind::KindInfo,
     kinds,
     object::ObjectKey,
-    rbac::{self, Access},
+    rbac::{self, Access, TooCostly},
 };
 use trireme_proto::api::meta::v1::Time;
 use trireme_store::{
@@ -155,10 +155,7 @@ impl Permit {
             (Scope::Request(_), Role::Admin) => expired(self.identity.credentials().expires_at, now).boxed(),
             (Scope::Request(info), Role::User | Role::Node | Role::Anonymous) => {
                 let (info, selected) = (info.clone(), self.selected.clone());
-                let refusal = move |identity: &Identity| {
-                    let is_refused = reason_for(identity, &info, &selected).is_none();
-                    is_refused.then(|| forbidden_request(identity, &info))
-                };
+                let refusal = move |identity: &Identity| confirm(identity, &info, &selected).err();
                 permission_lost(self.identity.clone(), refusal, now).boxed()
             }
             _ => pending().boxed(),
@@ -171,13 +168,11 @@ impl Permit {
         identity.authorizer().reach(revision).await;
         identity.credentials().require_valid()?;
         match &self.scope {
-            Scope::Request(info) if reason_for(identity, info, &self.selected).is_none() => {
-                Err(forbidden_request(identity, info))
-            }
+            Scope::Request(info) => confirm(identity, info, &self.selected),
             Scope::Node if node_name_of(identity) == Some(NodeName::Taken) => Err(ApiError::forbidden(format!(
                 "the node name of {identity} belongs to another installation of the agent"
             ))),
-            Scope::Request(_) | Scope::Node | Scope::System => Ok(()),
+            Scope::Node | Scope::System => Ok(()),
         }
     }
 
@@ -215,7 +210,7 @@ impl Permit {
             name: &key.name,
             ..Access::default()
         };
-        if self.request_info().is_none() || self.identity.may(access) {
+        if self.request_info().is_none() || self.identity.try_may(access)? {
             return Ok(());
         }
         Err(forbidden(&self.identity, Verb::Create, kind, Subresource::None, key))
@@ -307,8 +302,8 @@ impl RequestPermit {
         record("resource", || info.resource());
         record("object", || info.key());
         let reason = reason_for(identity, &info, &selected);
-        identity.note(|notes| notes.set_decision(&info, reason.as_ref().into()));
-        if reason.is_none() {
+        identity.note(|notes| notes.set_decision(&info, reason.iter().flatten().next().into()));
+        if reason?.is_none() {
             if identity.role() == Role::Anonymous {
                 return Err(no_credentials());
             }
@@ -367,24 +362,34 @@ pub(crate) fn no_credentials() -> ApiError {
 }
 
 /// Returns the reason why the caller may do this, or `None` if it may not.
-fn reason_for(identity: &Identity, info: &RequestInfo, selected: &Selected) -> Option<String> {
+fn reason_for(identity: &Identity, info: &RequestInfo, selected: &Selected) -> Result<Option<String>, TooCostly> {
     let access = info.access(selected.name.as_deref());
     match node_name_of(identity) {
-        Some(NodeName::Taken) => return None,
+        Some(NodeName::Taken) => return Ok(None),
         // Its join token may be revoked, so it writes no events and no mirror pods.
-        Some(NodeName::Free) => return asks_about_itself(identity.node_name()?, access).then(String::new),
+        Some(NodeName::Free) => {
+            let is_own = identity.node_name().is_some_and(|node| asks_about_itself(node, access));
+            return Ok(is_own.then(String::new));
+        }
         Some(NodeName::Own) | None => {}
     }
-    identity.authorizer().explain(identity.user_info(), access).or_else(|| {
-        if selected.is_node_metrics {
-            return identity
-                .authorizer()
-                .explain(identity.user_info(), node_metrics(access));
-        }
-        // A node may list its pods.
-        let is_own = selected.node.is_some() && selected.node.as_deref() == identity.node_name();
-        (is_own && is_kind(info.kind(), "", "pods")).then(String::new)
-    })
+    // A node may list its pods.
+    if selected.node.is_some() && selected.node.as_deref() == identity.node_name() && is_kind(info.kind(), "", "pods") {
+        return Ok(Some(String::new()));
+    }
+    let explain = |access| identity.authorizer().explain(identity.user_info(), access);
+    match explain(access)? {
+        None if selected.is_node_metrics => explain(node_metrics(access)),
+        reason => Ok(reason),
+    }
+}
+
+/// Checks that the caller may still make a request.
+fn confirm(identity: &Identity, info: &RequestInfo, selected: &Selected) -> Result<(), ApiError> {
+    match reason_for(identity, info, selected)? {
+        Some(_) => Ok(()),
+        None => Err(forbidden_request(identity, info)),
+    }
 }
 
 /// Turns an access to `nodes/proxy` into one to `nodes/metrics`.
@@ -462,14 +467,9 @@ pub(super) fn forbidden_access(identity: &Identity, access: Access<'_>) -> ApiEr
         "" => "at the cluster scope".to_owned(),
         namespace => format!("in the namespace \"{namespace}\""),
     };
-    let cause = if identity.authorizer().skips_large_roles(namespace) {
-        ": the roles of this namespace take too long to check; make them smaller"
-    } else {
-        ""
-    };
     ApiError::forbidden(format!(
         "{resource}{dot}{group}{named} is forbidden: User \"{identity}\" cannot {verb} resource \
-         \"{resource}{slash}{subresource}\" in API group \"{group}\" {place}{cause}"
+         \"{resource}{slash}{subresource}\" in API group \"{group}\" {place}"
     ))
 }
 

@@ -447,7 +447,10 @@ mod tests {
     fn a_selector_can_leave_one_object() {
         let peer = Peer::for_tests(None);
         let resource = ResourceRef::default();
+        let late = ",".repeat(trireme_proto::limits::SELECTOR_REQUIREMENTS_MAX) + "metadata.name=web";
         for (verb, selector, expected) in [
+            (Verb::List, &late[1..], Some("web")),
+            (Verb::List, &late, None),
             (Verb::List, "metadata.name=web", Some("web")),
             (Verb::Watch, "metadata.name==web,status.phase=Running", Some("web")),
             (Verb::List, "status.phase=Running, metadata.name=web", Some("web")),

@@ -24,7 +24,7 @@ impl AskedAuthorizer for UserPermissions<'_> {
         });
         let (user, verb) = (account.as_ref().unwrap_or(self.user), &*request.verb);
         let reason = match &request.target {
-            AccessTarget::Path(path) => self.authorizer.explain_path(user, verb, path),
+            AccessTarget::Path(path) => Ok(self.authorizer.explain_path(user, verb, path)),
             AccessTarget::Resource(target) => {
                 let access = Access {
                     verb,
@@ -37,12 +37,12 @@ impl AskedAuthorizer for UserPermissions<'_> {
                 self.authorizer.explain(user, access)
             }
         };
-        let is_unsure = reason.is_none()
-            && matches!(&request.target, AccessTarget::Resource(target) if self.authorizer.skips_large_roles(&target.namespace));
+        let error = reason.as_ref().err().map(ToString::to_string);
+        let reason = reason.unwrap_or_default();
         Decision {
             is_allowed: reason.is_some(),
             reason: reason.unwrap_or_default(),
-            error: is_unsure.then(|| "the roles of this namespace take too long to check".to_owned()),
+            error,
         }
     }
 }

@@ -86,10 +86,10 @@ fn may_ask(identity: &Identity, review: &dyn Object, namespace: &str) -> Result<
     identity.note(|notes| {
         if let Some(ops) = kinds::review_by_resource(info.group, info.version, info.plural) {
             let request = Arc::new(RequestInfo::of_review(ops, namespace));
-            notes.set_decision(&request, reason.as_ref().into());
+            notes.set_decision(&request, reason.iter().flatten().next().into());
         }
     });
-    if reason.is_some() {
+    if reason?.is_some() {
         return Ok(());
     }
     if identity.role() == Role::Anonymous {
@@ -166,10 +166,13 @@ fn verdict(
                 name: &asked.name,
             },
         ),
-        (None, Some(asked)) => authorizer.explain_path(user, &asked.verb, &asked.path),
-        (None, None) => None,
+        (None, Some(asked)) => Ok(authorizer.explain_path(user, &asked.verb, &asked.path)),
+        (None, None) => Ok(None),
     };
+    let evaluation_error = reason.as_ref().err().map(ToString::to_string).unwrap_or_default();
+    let reason = reason.unwrap_or_default();
     SubjectAccessReviewStatus {
+        evaluation_error,
         allowed: reason.is_some(),
         reason: reason.unwrap_or_default(),
         ..SubjectAccessReviewStatus::default()

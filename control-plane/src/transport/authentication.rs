@@ -260,7 +260,7 @@ fn require_impersonation(identity: &Identity, wanted: &Wanted) -> Result<(), Api
             namespace,
             name,
         };
-        if identity.may(access) {
+        if identity.try_may(access)? {
             return Ok(());
         }
         if identity.role() == Role::Anonymous {

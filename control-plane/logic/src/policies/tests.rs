@@ -29,6 +29,7 @@ impl Authorizer for Approvals {
         };
         Decision {
             is_allowed: request.verb == "approve" && target.resource == "deployments",
+            error: (target.resource == "secrets").then(|| "too costly".to_owned()),
             ..Decision::default()
         }
     }
@@ -106,6 +107,16 @@ fn rules_say_what_is_wrong() {
         (
             json!({"expression": "authorizer.group('').resource('pods').check('get').allowed()", "message": "no"}),
             Some("no"),
+        ),
+        (
+            json!({"expression": "!authorizer.group('').resource('secrets').check('get').allowed()"}),
+            Some(
+                "expression '!authorizer.group('').resource('secrets').check('get').allowed()' resulted in error: too costly",
+            ),
+        ),
+        (
+            json!({"expression": "authorizer.group('').resource('secrets').check('get').errored()"}),
+            None,
         ),
         (
             json!({"expression": "object.spec.size > 1"}),

@@ -6,7 +6,6 @@
 use prost::Message;
 use trireme_proto::api::{
     authentication::v1::UserInfo,
-    meta::v1::ObjectMeta,
     rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef},
 };
 
@@ -45,74 +44,67 @@ pub fn check_escalation(
     object: &dyn Object,
     old: Option<&dyn Object>,
 ) -> Result<(), EscalationError> {
-    if old.is_some_and(|old| is_only_released(object, old)) {
+    if is_exempt(object, old, |access| index.decide(user, access).is_some()) {
         return Ok(());
     }
+    let namespace = &object.metadata().namespace;
     if let Some(role) = object.downcast_ref::<ClusterRole>() {
         let old = old.and_then(|old| old.downcast_ref::<ClusterRole>());
         let aggregates = |role: &ClusterRole| role.aggregation_rule.is_some();
-        if may_escalate(index, user, "clusterroles", object.metadata()) {
-            return Ok(());
-        }
         require(index, user, "", &role.rules)?;
         if aggregates(role) || old.is_some_and(aggregates) {
             require(index, user, "", &everything())
                 .map_err(|_| forbidden("must have cluster-admin privileges to use the aggregationRule"))?;
         }
-        return Ok(());
+    } else if let Some(role) = object.downcast_ref::<Role>() {
+        require(index, user, namespace, &role.rules)?;
+    } else if let Some(role) = bound_role(object) {
+        let rules = index.rules_of_role(&role, namespace);
+        let rules = rules.ok_or_else(|| EscalationError::MissingRole {
+            resource: resource_of(&role),
+            name: role.name,
+        })?;
+        require(index, user, namespace, rules)?;
     }
-    if let Some(role) = object.downcast_ref::<Role>() {
-        if may_escalate(index, user, "roles", object.metadata()) {
-            return Ok(());
-        }
-        return require(index, user, &object.metadata().namespace, &role.rules);
-    }
-    let role = if let Some(binding) = object.downcast_ref::<ClusterRoleBinding>() {
-        &binding.role_ref
-    } else if let Some(binding) = object.downcast_ref::<RoleBinding>() {
-        &binding.role_ref
-    } else {
-        return Ok(());
-    };
-    check_binding(
-        index,
-        user,
-        &object.metadata().namespace,
-        &role.clone().unwrap_or_default(),
-    )
+    Ok(())
 }
 
-fn may_escalate(index: &RbacIndex, user: &UserInfo, resource: &str, meta: &ObjectMeta) -> bool {
+/// Returns true if a role or binding passes [`check_escalation`] for a reason that a cheap decision finds.
+pub fn is_cheaply_exempt(index: &RbacIndex, user: &UserInfo, object: &dyn Object, old: Option<&dyn Object>) -> bool {
+    is_exempt(object, old, |access| {
+        matches!(index.decide_cheaply(user, access), Ok(Some(_)))
+    })
+}
+
+/// Returns true if the rules need no comparison with those of the writer.
+fn is_exempt(object: &dyn Object, old: Option<&dyn Object>, may: impl FnOnce(Access<'_>) -> bool) -> bool {
+    let (meta, role) = (object.metadata(), bound_role(object));
+    let (verb, resource, name) = match &role {
+        Some(role) => ("bind", resource_of(role), &role.name),
+        None => ("escalate", object.info().plural, &meta.name),
+    };
     let access = Access {
-        verb: "escalate",
+        verb,
         group: GROUP,
         resource,
         namespace: &meta.namespace,
-        name: &meta.name,
+        name,
         ..Access::default()
     };
-    index.decide(user, access).is_some()
+    may(access) || old.is_some_and(|old| is_only_released(object, old))
 }
 
-fn check_binding(index: &RbacIndex, user: &UserInfo, namespace: &str, role: &RoleRef) -> Result<(), EscalationError> {
-    let resource = if role.kind == "Role" { "roles" } else { "clusterroles" };
-    let access = Access {
-        verb: "bind",
-        group: GROUP,
-        resource,
-        namespace,
-        name: &role.name,
-        ..Access::default()
+/// Returns the role of a binding; `None` for other objects.
+fn bound_role(object: &dyn Object) -> Option<RoleRef> {
+    let role = match object.downcast_ref::<ClusterRoleBinding>() {
+        Some(binding) => &binding.role_ref,
+        None => &object.downcast_ref::<RoleBinding>()?.role_ref,
     };
-    if index.decide(user, access).is_some() {
-        return Ok(());
-    }
-    let rules = index.rules_of_role(role, namespace);
-    let rules = rules.ok_or_else(|| EscalationError::MissingRole {
-        resource,
-        name: role.name.clone(),
-    })?;
-    require(index, user, namespace, rules)
+    Some(role.clone().unwrap_or_default())
+}
+
+fn resource_of(role: &RoleRef) -> &'static str {
+    if role.kind == "Role" { "roles" } else { "clusterroles" }
 }
 
 /// Checks that the user has all these permissions in a namespace, or in the whole cluster if it is empty.

@@ -15,7 +15,7 @@ use trireme_proto::api::{
     rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject},
 };
 
-use super::{ALL, Access, allows, allows_path};
+use super::{ALL, Access, allows_path, role_rules::RoleRules};
 use crate::{
     kind::{Kind, KindInfo},
     limits::{CHEAP_DECISION_BYTES, DECISION_ITEM_MIN_BYTES},
@@ -37,7 +37,8 @@ pub struct RbacIndex {
 }
 
 /// A decision needs more than [`CHEAP_DECISION_BYTES`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the roles of this namespace take too long to check; make them smaller")]
 pub struct TooCostly;
 
 /// Kind of a binding's subject.
@@ -97,9 +98,9 @@ struct Binding {
 struct RoleEntry {
     key: ObjectKey,
     /// `None` if the role does not exist.
-    rules: Option<Vec<PolicyRule>>,
+    rules: Option<RoleRules>,
     summary: Summary,
-    /// Counted size of the rules. Cluster roles count nothing, because no tenant writes them.
+    /// Counted size that a decision reads. Cluster roles count nothing, because no tenant writes them.
     bytes: usize,
     /// Number of bindings that refer to the role, once for each subject.
     uses: usize,
@@ -135,22 +136,6 @@ impl Summary {
     fn may_include(self, access: Self) -> bool {
         self.verbs & access.verbs != 0 && self.groups & access.groups != 0 && self.resources & access.resources != 0
     }
-}
-
-/// Returns the size of a rule in bytes, with a minimum for each value.
-pub fn counted_bytes(rule: &PolicyRule) -> usize {
-    let lists = [
-        &rule.non_resource_urls,
-        &rule.verbs,
-        &rule.api_groups,
-        &rule.resources,
-        &rule.resource_names,
-    ];
-    lists
-        .into_iter()
-        .flatten()
-        .map(|value| value.len().max(DECISION_ITEM_MIN_BYTES))
-        .sum()
 }
 
 /// Returns the bits of values. Subresources count as their resource.
@@ -229,8 +214,8 @@ impl RbacIndex {
 
     /// Returns the binding that allows the verb for a path that is no resource, if there is one.
     pub fn decide_path(&self, user: &UserInfo, verb: &str, path: &str) -> Option<Grant<'_>> {
-        self.find(user, "", usize::MAX, |_| true, |rule| allows_path(rule, verb, path))
-            .ok()?
+        let is_allowed = |rules: &RoleRules| rules.all().iter().any(|rule| allows_path(rule, verb, path));
+        self.find(user, "", usize::MAX, |_| true, is_allowed).ok()?
     }
 
     /// Returns all rules that apply to the user in a namespace, or in the whole cluster if it is empty. Each role counts once.
@@ -239,27 +224,31 @@ impl RbacIndex {
         self.bindings_of(user)
             .flat_map(move |(_, _, bindings)| bindings.in_namespace(namespace))
             .filter(move |binding| seen.insert(binding.role))
-            .flat_map(|binding| self.roles[binding.role].rules.iter().flatten())
+            .flat_map(|binding| self.roles[binding.role].rules.iter().flat_map(RoleRules::all))
     }
 
     /// Returns the rules of the role that a binding in `namespace` refers to; `None` if the role does not exist.
     pub fn rules_of_role(&self, role: &RoleRef, namespace: &str) -> Option<&[PolicyRule]> {
         let id = self.role_ids.get(&role_key(role, namespace))?;
-        self.roles[*id].rules.as_deref()
+        self.roles[*id].rules.as_ref().map(RoleRules::all)
     }
 
     /// Returns a grant for each user and group that may do this, sorted by kind and name.
     pub fn who_can(&self, access: Access<'_>) -> Vec<Grant<'_>> {
         let users = self.users.iter().map(|entry| (SubjectKind::User, entry));
         let groups = self.groups.iter().map(|entry| (SubjectKind::Group, entry));
-        let is_allowed = |binding: &&Binding| {
-            let rules = self.roles[binding.role].rules.iter().flatten();
-            rules.into_iter().any(|rule| allows(rule, access))
+        // Thousands of subjects can have one role.
+        let mut verdicts = BTreeMap::new();
+        let mut is_allowed = |binding: &&Binding| {
+            let rules = self.roles[binding.role].rules.as_ref();
+            *verdicts
+                .entry(binding.role)
+                .or_insert_with(|| rules.is_some_and(|rules| rules.allow(access)))
         };
         users
             .chain(groups)
             .filter_map(|(kind, (name, bindings))| {
-                let binding = bindings.in_namespace(access.namespace).find(is_allowed)?;
+                let binding = bindings.in_namespace(access.namespace).find(&mut is_allowed)?;
                 Some(self.grant(kind, name, binding))
             })
             .collect()
@@ -268,7 +257,7 @@ impl RbacIndex {
     fn decide_within(&self, user: &UserInfo, access: Access<'_>, bytes: usize) -> Result<Option<Grant<'_>>, TooCostly> {
         let wanted = Summary::of_access(access);
         let may_apply = |summary: Summary| summary.may_include(wanted);
-        self.find(user, access.namespace, bytes, may_apply, |rule| allows(rule, access))
+        self.find(user, access.namespace, bytes, may_apply, |rules| rules.allow(access))
     }
 
     fn find(
@@ -277,7 +266,7 @@ impl RbacIndex {
         namespace: &str,
         mut bytes_left: usize,
         may_apply: impl Fn(Summary) -> bool,
-        is_allowed: impl Fn(&PolicyRule) -> bool,
+        is_allowed: impl Fn(&RoleRules) -> bool,
     ) -> Result<Option<Grant<'_>>, TooCostly> {
         // Many small bindings can refer to one large role.
         let mut seen = BTreeSet::new();
@@ -299,7 +288,7 @@ impl RbacIndex {
                 if may_apply(role.summary)
                     && seen.insert(binding.role)
                     && fits(role.bytes)
-                    && role.rules.iter().flatten().any(&is_allowed)
+                    && role.rules.as_ref().is_some_and(&is_allowed)
                 {
                     return Ok(Some(self.grant(kind, name, binding)));
                 }
@@ -334,10 +323,10 @@ impl RbacIndex {
         let id = self.role_id(key);
         let role = &mut self.roles[id];
         role.summary = Summary::of_rules(rules.as_deref().unwrap_or_default());
+        role.rules = rules.map(RoleRules::new);
         if !key.namespace.is_empty() {
-            role.bytes = rules.iter().flatten().map(counted_bytes).sum();
+            role.bytes = role.rules.as_ref().map_or(0, RoleRules::decision_bytes);
         }
-        role.rules = rules;
         self.forget_unused(id);
     }
 
@@ -650,7 +639,7 @@ mod tests {
         };
         assert_eq!(cluster.index.rules_of(&ann, "shop").count(), 2);
         let examined = std::cell::Cell::new(0);
-        let refuse = |_: &PolicyRule| {
+        let refuse = |_: &RoleRules| {
             examined.set(examined.get() + 1);
             false
         };

@@ -7,11 +7,13 @@ mod controller_roles;
 pub mod defaults;
 mod escalation;
 mod index;
+mod role_rules;
 mod rule;
 
 pub use self::{
-    escalation::{EscalationError, check_escalation, is_only_released},
-    index::{Grant, RbacIndex, SubjectKind, TooCostly, counted_bytes},
+    escalation::{EscalationError, check_escalation, is_cheaply_exempt, is_only_released},
+    index::{Grant, RbacIndex, SubjectKind, TooCostly},
+    role_rules::counted_bytes,
     rule::{allows, allows_path},
 };
 

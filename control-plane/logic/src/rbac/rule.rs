@@ -6,10 +6,15 @@ use super::{ALL, Access};
 
 /// Returns true if the rule allows the access. The namespace is not checked.
 pub fn allows(rule: &PolicyRule, access: Access<'_>) -> bool {
+    allows_action(rule, access)
+        && (rule.resource_names.is_empty() || rule.resource_names.iter().any(|name| name == access.name))
+}
+
+/// Returns the same without a look at the object's name.
+pub(super) fn allows_action(rule: &PolicyRule, access: Access<'_>) -> bool {
     has(&rule.verbs, access.verb)
         && has(&rule.api_groups, access.group)
         && rule.resources.iter().any(|allowed| is_resource(allowed, access))
-        && (rule.resource_names.is_empty() || rule.resource_names.iter().any(|name| name == access.name))
 }
 
 /// Returns true if the rule allows the verb for a path that is no resource.
