@@ -39,17 +39,24 @@ impl OperationContext {
         };
         let refused = |message: String| failure("CreateContainerConfigError", message);
         let directory = self.layout.pod(&order.identity.uid);
-        let volumes = directory.map_err(|error| refused(error.to_string()))?.join("volumes");
         let services = self.service_variables(pod, &order.identity.namespace).await;
         let (pod, node, container) = (Arc::clone(pod), Arc::clone(&self.node), container.clone());
-        let (own, mut resolved) = (order.clone(), config.clone());
+        let (latest, addresses) = (order.references.clone(), order.pod_addresses.clone());
+        let mut resolved = config.clone();
         let work = self.permits.compute(&order.identity.namespace, move || {
-            let files = read_all(&volumes, selectors(&container))?;
+            let wanted = selectors(&container);
+            let files = if wanted.is_empty() {
+                EnvFiles::new()
+            } else {
+                let directory = directory.map_err(|error| ConfigProblem(error.to_string()))?;
+                read_all(&directory.join("volumes"), wanted)?
+            };
+            let references = Arc::clone(&latest.borrow());
             let context = Context {
                 pod: &pod,
-                references: &own.references(),
+                references: &references,
                 node: &node,
-                pod_addresses: node.addresses_of(&pod, &own.pod_addresses),
+                pod_addresses: node.addresses_of(&pod, &addresses),
                 at_start: Some(&StartVariables { services, files }),
             };
             apply(&context, &container, image_bytes, &mut resolved).map(|()| resolved)
