@@ -33,6 +33,7 @@ use super::{
 use crate::{
     facts::{
         endpoint_slices::{HEADLESS, SERVICE_NAME},
+        owners::key_of,
         pods,
     },
     kind::metadata_of,
@@ -121,7 +122,7 @@ pub(crate) fn keys_for(change: &Change, world: &World, sets: &PeerSets, keys: &m
         keys.extend(
             world
                 .list::<Service>("")
-                .map(|service| ItemKey::Service(service_key(service))),
+                .map(|service| ItemKey::Service(key_of(service))),
         );
     }
 }
@@ -138,13 +139,10 @@ pub(crate) fn all_keys(world: &World, sets: &PeerSets) -> BTreeSet<ItemKey> {
     keys.extend(
         world
             .list::<Service>("")
-            .map(|service| ItemKey::Service(service_key(service))),
+            .map(|service| ItemKey::Service(key_of(service))),
     );
     let policies = world.list::<NetworkPolicy>("");
-    keys.extend(policies.map(|policy| {
-        let meta = metadata_of(policy);
-        ItemKey::Policy(ObjectKey::new(meta.namespace.as_str(), meta.name.as_str()))
-    }));
+    keys.extend(policies.map(|policy| ItemKey::Policy(key_of(policy))));
     if !sets.is_empty() {
         keys.extend(world.list::<Pod>("").map(|pod| ItemKey::Pod(key_of(pod))));
     }
@@ -488,14 +486,4 @@ fn protocol(named: &str) -> String {
 
 fn port(number: i32) -> u32 {
     u32::try_from(number).unwrap_or_default()
-}
-
-fn key_of(pod: &Pod) -> ObjectKey {
-    let meta = metadata_of(pod);
-    ObjectKey::new(meta.namespace.as_str(), meta.name.as_str())
-}
-
-fn service_key(service: &Service) -> ObjectKey {
-    let meta = metadata_of(service);
-    ObjectKey::new(meta.namespace.as_str(), meta.name.as_str())
 }

@@ -6,6 +6,7 @@ use prost::Message;
 use trireme_proto::api::networking::v1::{NetworkPolicy, NetworkPolicySpec};
 
 use crate::{
+    facts::owners::key_of,
     kind::metadata_of,
     limits::{NETWORK_POLICY_ITEMS, NETWORK_POLICY_SELECTORS_BYTES},
     object::ObjectKey,
@@ -46,7 +47,7 @@ impl Omissions {
             } else {
                 continue;
             };
-            omissions.insert(ObjectKey::new(meta.namespace.as_str(), meta.name.as_str()), omission);
+            omissions.insert(key_of(policy), omission);
         }
         Self(omissions)
     }
