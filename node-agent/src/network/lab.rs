@@ -5,7 +5,9 @@ mod tap;
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::ops::Range;
 use std::process::Command;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -352,8 +354,13 @@ fn ask_udp(call: Call) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
 }
 
-/// The caller's address where several callers share a namespace.
+/// Returns the caller's end. Each call has a new port: the kernel could choose that of an earlier call, which the node still tracks
+/// and lets pass.
 fn own_end(call: Call) -> SocketAddr {
+    /// The ports between those of the lab's servers and the node ports.
+    const SOURCE_PORTS: Range<u16> = 11_000..30_000;
+    static CALLS: AtomicU16 = AtomicU16::new(0);
+    let port = SOURCE_PORTS.start + CALLS.fetch_add(1, Ordering::Relaxed) % (SOURCE_PORTS.end - SOURCE_PORTS.start);
     let is_shared = [OUTSIDE, C, D].contains(&call.from);
     let own = match (is_shared, call.to.is_ipv4()) {
         (true, true) => address(call.from),
@@ -361,5 +368,5 @@ fn own_end(call: Call) -> SocketAddr {
         (false, true) => Ipv4Addr::UNSPECIFIED.into(),
         (false, false) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    SocketAddr::new(own, 0)
+    SocketAddr::new(own, port)
 }
