@@ -28,6 +28,7 @@
 //! | `settings` | defines the settings that all servers share |
 //! | `recent_log` | keeps the newest lines of the log in memory |
 //! | `trace` | defines the spans of requests and of the leader's work |
+//! | `threads` | keeps long computations from delaying the API |
 //! | `environment` | provides the clock and the random source |
 //! | `status` | defines the errors that the API returns |
 //! | `limits` | defines sizes, counts and timeouts |
@@ -58,6 +59,7 @@ pub mod registry;
 pub mod server;
 pub mod settings;
 pub mod status;
+mod threads;
 mod trace;
 mod transport;
 mod upgrade;

@@ -496,6 +496,21 @@ pub const AGGREGATED_CHECKS: usize = 3;
 /// autoscaler has its metrics for the second one.
 pub const AUTOSCALER_METRICS_PERIOD: Duration = Duration::from_secs(10);
 
+/// Time for which a change of the world waits for its readers before it copies the world. The duration of the last copy is added.
+pub const READERS_WAIT: Duration = Duration::from_millis(200);
+
+/// Time for which it waits on a worker thread.
+pub const READERS_WAIT_ON_WORKER: Duration = Duration::from_millis(2);
+
+/// Time from which a controller's search for the keys of one change is slow.
+pub const SLOW_KEY_SEARCH: Duration = Duration::from_micros(500);
+
+/// Time of a controller's slow searches in one batch of changes, after which all its keys are reconciled instead.
+pub const SLOW_KEY_SEARCHES_MAX: Duration = Duration::from_millis(200);
+
+/// Maximum size of a request for the documentation of a field, in bytes.
+pub const EXPLAIN_REQUEST_MAX_BYTES: usize = 1 << 10;
+
 /// Number of metrics that are asked for at the same time.
 pub const AUTOSCALER_METRICS_CONCURRENT: usize = 16;
 
@@ -666,6 +681,9 @@ pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Largest HTTP header block, in bytes.
 pub const HEADERS_MAX_BYTES: u32 = 64 << 10;
+
+/// Maximum number of path segments, query parameters and items of header lists in one request. They are parsed for strangers, too.
+pub const HEAD_DELIMITERS_MAX: usize = 4_096;
 
 /// Maximum number of headers of one HTTP/1.1 request.
 pub const HEADERS_MAX: usize = 100;

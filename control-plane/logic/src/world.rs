@@ -101,8 +101,8 @@ pub struct Change {
     pub new: Option<Arc<dyn Object>>,
 }
 
-/// All objects at one revision, with the indexes that the loops need.
-#[derive(Debug, Default)]
+/// All objects at one revision, with the indexes that the loops need. A clone shares the objects.
+#[derive(Debug, Clone, Default)]
 pub struct World {
     /// Liveness of the nodes. It is not part of the store: the leader updates it (see [`NodeHealthBook`]), and only the
     /// node lifecycle controller reads it.

@@ -5,7 +5,7 @@
 //!
 //! A panic in a controller's decision is logged, and stops neither the other keys nor the server.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, iter::once, sync::Arc, time::Duration};
 
 use tokio::{
     task::{JoinError, JoinSet},
@@ -31,6 +31,7 @@ use super::{
 use crate::{
     limits::{
         NODE_HEALTH_PERIOD, RECONCILE_TIME_SLICE, RECONCILES_CONCURRENT, RECONCILES_PER_TURN, REVIEWED_RECONCILES_MAX,
+        SLOW_KEY_SEARCH, SLOW_KEY_SEARCHES_MAX,
     },
     trace::TimedSpan,
 };
@@ -83,6 +84,34 @@ struct Finished {
     began: Instant,
 }
 
+/// Limits the time in which one controller searches for the keys of a batch of changes. Changes could otherwise arrive faster than
+/// they are taken, and each keeps an old object in memory.
+#[derive(Clone, Default)]
+struct KeySearches {
+    slow_time: Duration,
+    /// True if all keys of the controller must be reconciled.
+    has_skipped: bool,
+}
+
+impl KeySearches {
+    fn run(&mut self, search: impl FnOnce() -> BTreeSet<ObjectKey>) -> BTreeSet<ObjectKey> {
+        if self.slow_time >= SLOW_KEY_SEARCHES_MAX {
+            self.has_skipped = true;
+            return BTreeSet::new();
+        }
+        let began = Instant::now();
+        let keys = search();
+        self.count(began.elapsed());
+        keys
+    }
+
+    fn count(&mut self, time: Duration) {
+        if time >= SLOW_KEY_SEARCH {
+            self.slow_time += time;
+        }
+    }
+}
+
 impl Driver {
     async fn run(mut self) {
         // Subscribe before the full pass, so that no change is missed.
@@ -97,7 +126,7 @@ impl Driver {
             self.queue.fire_timers(Instant::now());
             let has_more = self.start_due();
             if has_more {
-                // Reconciles without writes never wait, and connections are served by the same threads.
+                // Reconciles without writes never wait, and a task can be stopped only while it does.
                 tokio::task::yield_now().await;
             }
             // Otherwise each turn could end with a finished reconcile, and changes would wait.
@@ -115,10 +144,8 @@ impl Driver {
                 Some(finished) = self.running.join_next() => self.finish(finished),
                 change = changes.recv() => {
                     let Some(change) = change else { return };
-                    self.touch(&change);
-                    while let Ok(change) = changes.try_recv() {
-                        self.touch(&change);
-                    }
+                    let waiting = (0..changes.len()).map_while(|_| changes.try_recv().ok());
+                    self.touch(once(change).chain(waiting));
                     self.queue.world_reached(self.context.world.revision(), Instant::now());
                 }
                 revision = revisions.changed() => {
@@ -155,29 +182,39 @@ impl Driver {
     }
 
     fn touch_everything(&mut self) {
-        let (controllers, queue) = (&self.controllers, &mut self.queue);
-        self.context.world.read(|world| {
-            for (index, controller) in controllers.iter().enumerate() {
-                for key in all_keys(&**controller, world) {
-                    queue.touch(WorkItem { controller: index, key });
-                }
-            }
-        });
+        (0..self.controllers.len()).for_each(|controller| self.touch_all_of(controller));
     }
 
-    fn touch(&mut self, change: &Change) {
-        self.context.observe_change(change);
-        if change.is_only_pod_version() {
-            return;
+    fn touch_all_of(&mut self, controller: usize) {
+        for key in self
+            .context
+            .world
+            .read(|world| all_keys(&*self.controllers[controller], world))
+        {
+            self.queue.touch(WorkItem { controller, key });
         }
-        let (controllers, queue) = (&self.controllers, &mut self.queue);
-        self.context.world.read(|world| {
-            for (index, controller) in controllers.iter().enumerate() {
-                for key in keys_for(&**controller, change, world) {
-                    queue.touch(WorkItem { controller: index, key });
-                }
+    }
+
+    fn touch(&mut self, changes: impl Iterator<Item = Arc<Change>>) {
+        let mut searches = vec![KeySearches::default(); self.controllers.len()];
+        for change in changes {
+            self.context.observe_change(&change);
+            if change.is_only_pod_version() {
+                continue;
             }
-        });
+            self.context.world.read(|world| {
+                for (controller, searches) in searches.iter_mut().enumerate() {
+                    for key in searches.run(|| keys_for(&*self.controllers[controller], &change, world)) {
+                        self.queue.touch(WorkItem { controller, key });
+                    }
+                }
+            });
+        }
+        for (controller, searches) in searches.iter().enumerate() {
+            if searches.has_skipped {
+                self.touch_all_of(controller);
+            }
+        }
     }
 
     /// Updates node health in the world from heartbeats, and queues the nodes whose health changed.
@@ -463,7 +500,7 @@ mod tests {
     #[test]
     fn a_panic_for_one_key_stops_no_other_key() {
         let (world, metrics, mut queue) = (World::new(), LeaderMetrics::default(), WorkQueue::default());
-        let observer = QueueObserver::new(&metrics, std::iter::once(Faulty.name()));
+        let observer = QueueObserver::new(&metrics, once(Faulty.name()));
         let context = Context {
             now: Time { seconds: 0, nanos: 0 },
             seed: 0,
@@ -491,5 +528,14 @@ mod tests {
         assert_eq!((until(99), until(102)), (Duration::ZERO, Duration::from_secs(2)));
         assert_eq!(until(i64::MAX), Duration::from_nanos(u64::MAX));
         assert!(Instant::now().checked_add(until(i64::MAX)).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_slow_searches_for_keys_are_given_up() {
+        let (mut searches, search) = (KeySearches::default(), || [ObjectKey::new("shop", "web")].into());
+        for (time, expected) in [(SLOW_KEY_SEARCH / 2, (1, false)), (SLOW_KEY_SEARCH, (0, true))] {
+            (0..10_000).for_each(|_| searches.count(time));
+            assert_eq!((searches.run(search).len(), searches.has_skipped), expected);
+        }
     }
 }

@@ -56,7 +56,11 @@ use crate::{
     peers::ServerPeers,
     pki::{Authorities, TokenKeys},
     registry::{Registry, world_cache::WorldCache},
+    threads::LoopThread,
 };
+
+static CONTROLLERS: LoopThread = LoopThread::new("controllers");
+static SCHEDULER: LoopThread = LoopThread::new("scheduler");
 
 /// Settings of the loops.
 #[derive(Debug, Clone)]
@@ -249,15 +253,15 @@ pub(crate) async fn run(
         if let (Some(present), Some(selection)) = (present, selection) {
             tracing::info!(term = present.term, "became leader; starting scheduler and controllers");
             let context = start(present, selection);
-            loops.spawn(controllers::run(context.clone()));
+            CONTROLLERS.spawn(&mut loops, controllers::run(context.clone()));
             loops.spawn(well_known::run(context.clone()));
             loops.spawn(default_roles::run(context.clone()));
             loops.spawn(establishing::run(context.clone()));
             loops.spawn(claims::run(context.clone()));
             loops.spawn(api_services::run(context.clone()));
             loops.spawn(aggregated_content::run(context.clone()));
-            loops.spawn(served_metrics::run(context.clone()));
-            loops.spawn(scheduler::run(context));
+            CONTROLLERS.spawn(&mut loops, served_metrics::run(context.clone()));
+            SCHEDULER.spawn(&mut loops, scheduler::run(context));
         }
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },

@@ -44,15 +44,17 @@ impl NetworkFeed {
             while let Ok(change) = changes.try_recv() {
                 batch.push(change);
             }
+            let update = world.read(|world| {
+                let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+                if std::mem::take(&mut is_first) {
+                    state.prepare_all(world)
+                } else {
+                    state.prepare(batch.iter().map(Arc::as_ref), world)
+                }
+            });
             let position = {
                 let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
-                world.read(|world| {
-                    if std::mem::take(&mut is_first) {
-                        state.rebuild(world, revision);
-                    } else {
-                        state.apply(batch.iter().map(Arc::as_ref), world, revision);
-                    }
-                });
+                state.apply(update, revision);
                 state.position()
             };
             self.position

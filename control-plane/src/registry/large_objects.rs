@@ -8,7 +8,6 @@ use std::{
 };
 
 use tokio::{
-    runtime::{Handle, RuntimeFlavor},
     sync::{Semaphore, SemaphorePermit},
     task::{JoinSet, block_in_place, yield_now},
 };
@@ -18,6 +17,7 @@ use crate::{
     auth::{Identity, Permit},
     limits,
     status::ApiError,
+    threads::has_workers,
 };
 
 static PROCESSORS: LazyLock<Processors> =
@@ -146,8 +146,7 @@ pub(crate) async fn encode<T: Send + 'static>(
 
 /// Returns true if work on so many bytes needs no other thread.
 fn stays_on_worker(bytes: usize) -> bool {
-    // A simulation has only one thread.
-    bytes < limits::LARGE_OBJECT_BYTES || Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread
+    bytes < limits::LARGE_OBJECT_BYTES || !has_workers()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, RwLock},
+    sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock},
 };
 
 use tokio::sync::{Notify, mpsc, watch};
@@ -40,11 +40,12 @@ use crate::{
     limits::{FINDER_WAIT, WORLD_RETRY_PAUSE},
     registry::{Finder, Found, RecentChanges, Selection, Stored, footprint::Footprints},
     status::ApiError,
+    threads::SnapshotLock,
 };
 
 /// A [`World`] that follows the store.
 pub(crate) struct WorldCache {
-    world: RwLock<World>,
+    world: SnapshotLock<World>,
     revision: watch::Sender<Revision>,
     subscribers: Mutex<Vec<mpsc::UnboundedSender<Arc<Change>>>>,
     node_wakeups: Mutex<BTreeMap<String, Arc<Notify>>>,
@@ -57,7 +58,7 @@ impl WorldCache {
     /// Creates an empty cache, which [`WorldCache::follow`] fills.
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            world: RwLock::new(World::new()),
+            world: SnapshotLock::default(),
             revision: watch::Sender::new(0),
             subscribers: Mutex::default(),
             node_wakeups: Mutex::default(),
@@ -91,12 +92,12 @@ impl WorldCache {
 
     /// Computes a value from the world.
     pub(crate) fn read<R>(&self, compute: impl FnOnce(&World) -> R) -> R {
-        compute(&self.world.read().expect("no code panics while it holds the world"))
+        self.world.read(compute)
     }
 
     /// Changes the parts of the world that are not stored, such as node health.
     pub(crate) fn update<R>(&self, change: impl FnOnce(&mut World) -> R) -> R {
-        change(&mut self.world.write().expect("no code panics while it holds the world"))
+        self.world.write(change)
     }
 
     /// Returns the world's revision.
@@ -197,13 +198,12 @@ impl WorldCache {
                 self.footprints().note(event);
             }
             let mut changes = Vec::with_capacity(batch.events.len());
-            let (before, after) = {
-                let mut world = self.world.write().expect("no code panics while it holds the world");
+            let (before, after) = self.world.write(|world| {
                 let before = world.kinds().clone();
                 for event in &batch.events {
                     let mutation = match event.kind {
                         EventKind::Put => {
-                            with_spec_as_it_was(&world, event).or_else(|| observed(&event.kv, world.kinds()))
+                            with_spec_as_it_was(world, event).or_else(|| observed(&event.kv, world.kinds()))
                         }
                         EventKind::Delete => removal(&event.kv, world.kinds()),
                     };
@@ -212,7 +212,7 @@ impl WorldCache {
                 }
                 world.advance(batch.progress);
                 (before, world.kinds().clone())
-            };
+            });
             if !Arc::ptr_eq(&before, &after) {
                 changes.extend(self.find_old_objects(kv, &before, &after, batch.progress).await?);
             }
@@ -241,9 +241,10 @@ impl WorldCache {
                 // The watch delivers the newer ones.
                 let old = page.iter().filter(|kv| kv.mod_revision <= revision);
                 let found: Vec<Mutation> = old.filter_map(|kv| observed(kv, after)).collect();
-                let mut world = self.world.write().expect("no code panics while it holds the world");
-                let found = found.into_iter().filter_map(|mutation| world.apply(mutation, revision));
-                changes.extend(found.map(Arc::new));
+                self.world.write(|world| {
+                    let found = found.into_iter().filter_map(|mutation| world.apply(mutation, revision));
+                    changes.extend(found.map(Arc::new));
+                });
             }
         }
         Ok(changes)
@@ -252,8 +253,7 @@ impl WorldCache {
     /// Replaces the world's content with `listed`, by the changes that a watch would have delivered.
     fn replace_all(&self, listed: Vec<Mutation>, revision: Revision) {
         let mut changes = Vec::new();
-        {
-            let mut world = self.world.write().expect("no code panics while it holds the world");
+        self.world.write(|world| {
             let present: BTreeSet<(&str, &str, ObjectKey)> = listed.iter().map(identity).collect();
             let gone: Vec<Mutation> = world
                 .tables()
@@ -266,7 +266,7 @@ impl WorldCache {
             }
             world.forget_late_pods();
             world.advance(revision);
-        }
+        });
         self.publish(&changes, revision);
     }
 

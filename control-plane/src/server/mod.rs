@@ -65,6 +65,7 @@ use crate::{
     recent_log::RecentLog,
     registry::{Registry, world_cache::WorldCache},
     settings::ClusterSettings,
+    threads::LoopThread,
     transport::{
         AllowedClients, BoundListener, ListenError, Readiness, Recorder, RequestMetrics, RestService, api_router,
         audited,
@@ -75,6 +76,8 @@ use crate::{
         identified, page_router, peer_router, recent_log_router, stop_profile,
     },
 };
+
+static NETWORK_FEED: LoopThread = LoopThread::new("network-feed");
 use cluster_settings::SettingsFollower;
 use directory::ServerDirectory;
 
@@ -646,7 +649,7 @@ impl Server {
         let reporting = self.registry.clone().report_converters(self.world.clone());
         tasks.spawn(async move { match reporting.await {} });
         let (network, world) = (self.network.clone(), self.world.clone());
-        tasks.spawn(async move {
+        NETWORK_FEED.spawn(tasks, async move {
             network.follow(world).await;
             Ok(())
         });

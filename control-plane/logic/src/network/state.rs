@@ -1,6 +1,7 @@
 //! The network state that a server streams to node agents: every item encoded once, in the order of its last change.
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -47,6 +48,14 @@ struct Item {
     is_removed: bool,
 }
 
+/// Computed changes of a [`NetworkState`].
+#[derive(Debug)]
+pub struct Update {
+    /// The changed entries, each with true if it removes its item.
+    entries: Vec<(ItemKey, Bytes, bool)>,
+    policies: Option<(PeerSets, Omissions)>,
+}
+
 /// Key of an entry. Unlike the entry, it keeps no superseded data alive.
 #[derive(Debug)]
 pub struct EntryKey(Arc<ItemKey>);
@@ -65,7 +74,7 @@ pub struct Step<E = Bytes> {
 }
 
 impl NetworkState {
-    /// The revision that the state covers; 0 before the first [`rebuild`](Self::rebuild).
+    /// The revision that the state covers; 0 before the first [`apply`](Self::apply).
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.revision
@@ -77,42 +86,34 @@ impl NetworkState {
         self.latest
     }
 
-    /// Makes every item anew. The state then covers `revision`.
-    pub fn rebuild(&mut self, world: &World, revision: i64) {
-        self.sets = PeerSets::of(world);
-        self.omissions = Omissions::of(world);
-        let mut keys = items::all_keys(world, &self.sets);
+    /// Computes every item anew.
+    #[must_use]
+    pub fn prepare_all(&self, world: &World) -> Update {
+        let sets = PeerSets::of(world);
+        let mut keys = items::all_keys(world, &sets);
         keys.extend(self.items.keys().map(Arc::as_ref).cloned());
-        self.update(world, &keys);
-        self.revision = revision;
+        self.update_of(world, keys, Some((sets, Omissions::of(world))))
     }
 
-    /// Takes in changes that the world shows. The state then covers `revision`.
-    pub fn apply<'a>(&mut self, changes: impl IntoIterator<Item = &'a Change>, world: &World, revision: i64) {
+    /// Computes the items of changes that the world shows. This can take long, so the state stays readable meanwhile.
+    #[must_use]
+    pub fn prepare<'a>(&self, changes: impl IntoIterator<Item = &'a Change>, world: &World) -> Update {
         let mut keys = BTreeSet::new();
         let mut policies_changed = false;
         for change in changes {
             items::keys_for(change, world, &self.sets, &mut keys);
             policies_changed |= change.of::<NetworkPolicy>().is_some();
         }
-        if policies_changed {
-            let before = std::mem::replace(&mut self.omissions, Omissions::of(world));
-            keys.extend(before.differing(&self.omissions).cloned().map(ItemKey::Policy));
-            let sets = PeerSets::of(world);
-            if sets != self.sets {
-                self.sets = sets;
-                let all = items::all_keys(world, &self.sets);
-                keys.extend(all.into_iter().filter(|key| matches!(key, ItemKey::Pod(_))));
-                let known = self
-                    .items
-                    .keys()
-                    .map(Arc::as_ref)
-                    .filter(|key| matches!(key, ItemKey::Pod(_)));
-                keys.extend(known.cloned());
+        let policies = policies_changed.then(|| (PeerSets::of(world), Omissions::of(world)));
+        if let Some((sets, omissions)) = &policies {
+            keys.extend(self.omissions.differing(omissions).cloned().map(ItemKey::Policy));
+            if *sets != self.sets {
+                let known = self.items.keys().map(Arc::as_ref).cloned();
+                let all = items::all_keys(world, sets).into_iter().chain(known);
+                keys.extend(all.filter(|key| matches!(key, ItemKey::Pod(_))));
             }
         }
-        self.update(world, &keys);
-        self.revision = revision;
+        self.update_of(world, keys, policies)
     }
 
     /// Returns the changes for an agent that has everything up to change number `position`; `None` for one that has nothing.
@@ -147,27 +148,39 @@ impl NetworkState {
         }
     }
 
-    fn update(&mut self, world: &World, keys: &BTreeSet<ItemKey>) {
-        if keys.is_empty() {
-            return;
-        }
-        let settings = NetworkSettings::of(world);
-        for key in keys {
-            let value = items::value(world, &self.sets, &self.omissions, &settings, key);
+    fn update_of(&self, world: &World, keys: BTreeSet<ItemKey>, policies: Option<(PeerSets, Omissions)>) -> Update {
+        let (sets, omissions) = match &policies {
+            Some((sets, omissions)) => (sets, omissions),
+            None => (&self.sets, &self.omissions),
+        };
+        let settings = LazyCell::new(|| NetworkSettings::of(world));
+        let entries = keys.into_iter().filter_map(|key| {
+            let value = items::value(world, sets, omissions, &settings, &key);
             let is_removed = value.is_none();
-            let entry = encode(key, value);
-            match self.items.get(key) {
-                Some(known) if known.entry == entry => continue,
-                None if is_removed => continue,
-                Some(known) => {
-                    self.order.remove(&known.changed);
-                    self.removals -= usize::from(known.is_removed);
-                }
-                None => {}
+            let entry = encode(&key, value);
+            let is_known = self.items.get(&key).map_or(is_removed, |known| known.entry == entry);
+            (!is_known).then_some((key, entry, is_removed))
+        });
+        Update {
+            entries: entries.collect(),
+            policies,
+        }
+    }
+
+    /// Applies the update that was prepared last. The state then covers `revision`.
+    pub fn apply(&mut self, update: Update, revision: i64) {
+        self.revision = revision;
+        if let Some(policies) = update.policies {
+            (self.sets, self.omissions) = policies;
+        }
+        for (key, entry, is_removed) in update.entries {
+            if let Some(known) = self.items.get(&key) {
+                self.order.remove(&known.changed);
+                self.removals -= usize::from(known.is_removed);
             }
             self.latest += 1;
             self.removals += usize::from(is_removed);
-            let key = Arc::new(key.clone());
+            let key = Arc::new(key);
             self.order.insert(self.latest, Arc::clone(&key));
             let item = Item {
                 changed: self.latest,

@@ -49,7 +49,8 @@ impl Cluster {
     fn apply(&mut self, mutation: Mutation) {
         self.revision += 1;
         let change: Option<Change> = self.world.apply(mutation, self.revision);
-        self.state.apply(&change, &self.world, self.revision);
+        self.state
+            .apply(self.state.prepare(&change, &self.world), self.revision);
     }
 }
 
@@ -306,7 +307,7 @@ fn an_agent_that_is_far_behind_gets_everything() {
     let names: Vec<&String> = agent.items.keys().collect();
     assert_eq!(names, ["node/stays"]);
     let mut rebuilt = NetworkState::default();
-    rebuilt.rebuild(&cluster.world, cluster.revision);
+    rebuilt.apply(rebuilt.prepare_all(&cluster.world), cluster.revision);
     assert_eq!(rebuilt.since(None).entries.len(), 2, "the node and the settings");
 }
 

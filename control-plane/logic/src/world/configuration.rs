@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Number of pods by the object that they name and by their node. The object need not exist.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct ConfigurationUsers(BTreeMap<(ConfigurationKind, ObjectKey), BTreeMap<Box<str>, usize>>);
 
 impl ConfigurationUsers {

@@ -36,7 +36,7 @@ const ADOPTABLE: [TypeKey; 3] = [
 type KeySet = BTreeSet<Arc<ObjectKey>>;
 
 /// All indexes.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Index {
     by_uid: BTreeMap<Box<str>, (&'static KindInfo, Arc<ObjectKey>)>,
     by_owner: BTreeMap<Box<str>, BTreeMap<TypeKey, (&'static KindInfo, KeySet)>>,
@@ -52,7 +52,7 @@ pub(super) struct Index {
     running_by_priority: BTreeMap<i32, usize>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct NodePods {
     keys: KeySet,
     usage: NodeUsage,

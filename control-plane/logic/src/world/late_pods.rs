@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Uids of such pods, by the name of their node.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct LatePods(BTreeMap<String, BTreeSet<String>>);
 
 impl World {

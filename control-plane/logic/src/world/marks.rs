@@ -46,13 +46,13 @@ const NODE_PORT: &str = "nodePort";
 const MANUAL_SELECTOR: &str = "manualSelector";
 
 /// The index.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Marks {
     kinds: BTreeMap<TypeKey, BTreeMap<u64, Carriers>>,
 }
 
 /// Objects that carry a mark. Most useful marks have one carrier.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum Carriers {
     One(Arc<ObjectKey>),
     Many(BTreeSet<Arc<ObjectKey>>),

@@ -11,7 +11,7 @@ use std::{
 use crate::limits::NODE_CHANGES;
 
 /// The latest change of each node.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct NodeChanges {
     /// Number of the latest change.
     latest: u64,

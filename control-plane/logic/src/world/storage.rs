@@ -17,7 +17,7 @@ use crate::{
 type Keys = BTreeSet<ObjectKey>;
 
 /// The indexes.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct StorageIndex {
     /// Pods by the claims that they use.
     pods_by_claim: BTreeMap<ObjectKey, Keys>,

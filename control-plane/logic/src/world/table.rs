@@ -23,7 +23,7 @@ pub struct TypeKey {
 }
 
 /// The objects of one kind.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Table {
     info: &'static KindInfo,
     objects: Slab<Arc<dyn Object>>,

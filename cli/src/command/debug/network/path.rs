@@ -143,7 +143,7 @@ fn addresses(pod: &Pod) -> Vec<IpAddr> {
 /// The state that agents would receive of these objects.
 fn agents_state(world: &World) -> SharedNetwork {
     let mut server = ServerState::default();
-    server.rebuild(world, REVISION);
+    server.apply(server.prepare_all(world), REVISION);
     let network = SharedNetwork::default();
     network.receive(NetworkMessage {
         complete: true,
