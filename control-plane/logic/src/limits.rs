@@ -56,6 +56,14 @@ pub const OWNER_REFERENCES: usize = 1_000;
 pub const POD_SELECTOR_BYTES: usize = 8 << 10;
 /// Maximum number of metrics of an autoscaler. Each is computed from all pods of the target.
 pub const AUTOSCALER_METRICS: usize = 100;
+/// Maximum size in bytes of the queries for the custom and external metrics of one namespace.
+pub const METRIC_QUERIES_BYTES: usize = 4 << 20;
+/// Size in bytes that is counted for one query beside its texts.
+pub const METRIC_QUERY_OVERHEAD_BYTES: usize = 640;
+/// Maximum number of selector bytes and label comparisons in an autoscaler's search for others over its pods.
+pub const RIVAL_SEARCH_STEPS: usize = 500_000;
+/// Maximum number of these others that its condition names.
+pub const RIVALS_NAMED: usize = 10;
 /// Maximum number of claim templates of a StatefulSet. Each pod gets a claim for each of them.
 pub const CLAIM_TEMPLATES: usize = 256;
 /// Maximum size in bytes of a StatefulSet's selector, times its claim templates. Each claim gets the selector's labels.

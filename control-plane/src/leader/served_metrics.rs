@@ -18,9 +18,11 @@ pub(super) async fn run(context: Arc<LoopContext>) {
     loop {
         let kinds = context.world.authorizer().kinds();
         let apis = kinds.aggregated();
-        let queries = context.world.read(queries).into_iter();
+        let queries = (!apis.is_empty()).then(|| context.world.read(queries));
         // Without a server for the group, there is no response either.
         let asked: Vec<_> = queries
+            .into_iter()
+            .flatten()
             .filter_map(|query| {
                 let api = apis.iter().find(|api| api.spec.group == query.group)?;
                 Some((Arc::clone(api), query))

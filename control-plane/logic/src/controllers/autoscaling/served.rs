@@ -1,6 +1,9 @@
 //! Sizes by metrics that other API servers report: of the pods, of another object, or from outside the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use trireme_proto::{
     api::{
@@ -23,24 +26,30 @@ use super::{
 use crate::{
     facts::pods,
     kind::{Kind, metadata_of},
+    limits::{METRIC_QUERIES_BYTES, METRIC_QUERY_OVERHEAD_BYTES},
     world::{MetricQuery, MetricValue, World},
 };
 
 const CUSTOM: &str = "custom.metrics.k8s.io";
 const EXTERNAL: &str = "external.metrics.k8s.io";
 
-/// Returns the queries whose responses the autoscalers need in the world's `served_metrics`.
+/// Returns the queries whose responses the autoscalers need in the world's `served_metrics`. Those beyond
+/// [`METRIC_QUERIES_BYTES`] of a namespace are left out.
 pub fn queries(world: &World) -> BTreeSet<MetricQuery> {
     let mut queries = BTreeSet::new();
+    let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
     for autoscaler in world.list::<HorizontalPodAutoscaler>("") {
         let namespace = &metadata_of(autoscaler).namespace;
         let Some(spec) = &autoscaler.spec else { continue };
+        let bytes = sizes.entry(namespace).or_default();
+        if *bytes > METRIC_QUERIES_BYTES {
+            continue;
+        }
         let reference = spec.scale_target_ref.clone().unwrap_or_default();
-        let selector = Target::find(world, namespace, &reference).and_then(|target| target.selector());
-        let Ok(selector) = selector else { continue };
+        let selector = LazyCell::new(|| Target::find(world, namespace, &reference)?.selector());
         let of_metric = |metric: &MetricSpec| {
             let query = match (&metric.pods, &metric.object, &metric.external) {
-                (Some(source), _, _) => of_pods(namespace, &selector, source.metric.as_ref()),
+                (Some(source), _, _) => of_pods(namespace, selector.as_ref().ok()?, source.metric.as_ref()),
                 (_, Some(source), _) => {
                     let described = source.described_object.clone().unwrap_or_default();
                     of_object(world, namespace, &described, source.metric.as_ref())
@@ -50,7 +59,11 @@ pub fn queries(world: &World) -> BTreeSet<MetricQuery> {
             };
             query.ok()
         };
-        queries.extend(spec.metrics.iter().filter_map(of_metric));
+        queries.extend(spec.metrics.iter().filter_map(of_metric).take_while(|query| {
+            let texts = query.parameters.values().chain([&query.path]);
+            *bytes += METRIC_QUERY_OVERHEAD_BYTES + texts.map(String::len).sum::<usize>();
+            *bytes <= METRIC_QUERIES_BYTES
+        }));
     }
     queries
 }

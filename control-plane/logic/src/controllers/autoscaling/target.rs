@@ -14,6 +14,7 @@ use crate::{
     controller::Write,
     facts::owners,
     kind::{Scale, metadata_of},
+    limits::{RIVAL_SEARCH_STEPS, RIVALS_NAMED},
     object::{Object, ObjectKey},
     world::World,
 };
@@ -84,21 +85,39 @@ pub(super) fn selected_pods<'a>(world: &'a World, namespace: &'a str, selector: 
     pods.filter(is_selected).collect()
 }
 
-/// Returns the names of all autoscalers over some of the same pods, if there are others than `own`.
+/// Returns the names of autoscalers over some of the same pods, if there are others than `own`. After [`RIVAL_SEARCH_STEPS`], only
+/// those with the same target are found.
 pub(super) fn rivals(world: &World, own: &HorizontalPodAutoscaler, pods: &[&Pod]) -> Option<String> {
+    fn reference_of(autoscaler: &HorizontalPodAutoscaler) -> Option<&CrossVersionObjectReference> {
+        autoscaler.spec.as_ref()?.scale_target_ref.as_ref()
+    }
+    if pods.is_empty() {
+        return None;
+    }
     let namespace = &metadata_of(own).namespace;
+    let mut steps = 0;
     let scales_them = |other: &&HorizontalPodAutoscaler| {
-        let reference = other.spec.as_ref().and_then(|spec| spec.scale_target_ref.clone());
-        let target = Target::find(world, namespace, &reference.unwrap_or_default());
-        let Ok(selector) = target.and_then(|target| target.selector()) else {
+        if reference_of(other) == reference_of(own) {
+            return true;
+        }
+        let reference = reference_of(other).filter(|_| steps < RIVAL_SEARCH_STEPS);
+        let Some(Ok(target)) = reference.map(|reference| Target::find(world, namespace, reference)) else {
             return false;
         };
-        pods.iter().any(|pod| selector.matches(&metadata_of(*pod).labels))
+        steps += target.scale.selector.len();
+        let Ok(selector) = target.selector() else { return false };
+        pods.iter().any(|pod| {
+            selector.requirements().iter().all(|requirement| {
+                steps += 1;
+                steps < RIVAL_SEARCH_STEPS && requirement.matches(&metadata_of(*pod).labels)
+            })
+        })
     };
     let others = world
         .list::<HorizontalPodAutoscaler>(namespace)
         .filter(|other| owners::uid_of(*other) != owners::uid_of(own))
-        .filter(scales_them);
+        .filter(scales_them)
+        .take(RIVALS_NAMED);
     let mut names: Vec<String> = others.map(|other| owners::key_of(other).to_string()).collect();
     if names.is_empty() {
         return None;
@@ -106,4 +125,33 @@ pub(super) fn rivals(world: &World, own: &HorizontalPodAutoscaler, pods: &[&Pod]
     names.push(owners::key_of(own).to_string());
     names.sort();
     Some(names.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::controllers::autoscaling::tests::{autoscaler, cluster};
+
+    #[test]
+    fn the_search_for_rivals_is_limited() {
+        let mut harness = cluster(1, json!({}), 1);
+        harness.settle();
+        let alias = json!({"scaleTargetRef": {"apiVersion": "apps/v1beta2", "kind": "Deployment", "name": "web"}});
+        harness.create(autoscaler("alias", alias));
+        for number in 0..2 * RIVALS_NAMED {
+            harness.create(autoscaler(&format!("same-{number}"), json!({})));
+        }
+        let own = harness.store.get(&ObjectKey::new("default", "web")).unwrap();
+        let unselected = Pod::default();
+        for (count, finds_alias) in [(1, true), (RIVAL_SEARCH_STEPS, false)] {
+            let pods = [vec![&unselected; count], harness.active_pods()].concat();
+            let names = rivals(&harness.store, own, &pods).unwrap();
+            assert_eq!(
+                (names.contains("alias"), names.matches(',').count()),
+                (finds_alias, RIVALS_NAMED)
+            );
+        }
+    }
 }

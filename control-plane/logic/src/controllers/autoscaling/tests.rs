@@ -48,7 +48,7 @@ fn busy(_: i64, pods: u64) -> Vec<(&'static str, u64)> {
     vec![("main", 400 / pods)]
 }
 
-fn autoscaler(name: &str, spec: Value) -> HorizontalPodAutoscaler {
+pub(super) fn autoscaler(name: &str, spec: Value) -> HorizontalPodAutoscaler {
     let mut whole = json!({"metadata": {"name": name, "namespace": "default"}, "spec": {
         "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"},
         "maxReplicas": 10,
@@ -80,7 +80,7 @@ fn containers(deployment: &mut Deployment) -> &mut Vec<Container> {
 }
 
 /// A cluster with the Deployment `web`, whose pods request 100m, and an autoscaler of the same name.
-fn cluster(replicas: i32, spec: Value, seed: u64) -> Harness {
+pub(super) fn cluster(replicas: i32, spec: Value, seed: u64) -> Harness {
     let mut harness = Harness::new(3, seed);
     let mut deployment = mk_deployment("default", "web", replicas);
     request(&mut containers(&mut deployment)[0]);

@@ -2,8 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::{cluster, condition, size};
-use crate::{controllers::autoscaling::queries, kind::metadata_of, testing::harness::Harness, world::MetricValue};
+use super::{autoscaler, cluster, condition, size};
+use crate::{
+    controllers::autoscaling::queries,
+    kind::metadata_of,
+    limits::{AUTOSCALER_METRICS, METRIC_QUERIES_BYTES, METRIC_QUERY_OVERHEAD_BYTES},
+    testing::harness::Harness,
+    world::MetricValue,
+};
 
 /// Seconds between two responses.
 const PERIOD_SECONDS: i64 = 5;
@@ -112,4 +118,17 @@ fn queries_have_the_paths_of_kubernetes() {
         });
         assert_eq!(queries.collect::<Vec<_>>(), [expected]);
     }
+}
+
+#[test]
+fn the_queries_of_a_namespace_are_limited() {
+    let mut harness = cluster(1, json!({}), 1);
+    let most = METRIC_QUERIES_BYTES / METRIC_QUERY_OVERHEAD_BYTES;
+    for owner in 0..=most / AUTOSCALER_METRICS {
+        let target = json!({"type": "AverageValue", "averageValue": "5"});
+        let metric = |number| json!({"type": "Pods", "pods": {"metric": {"name": format!("m-{owner}-{number}")}, "target": target}});
+        let all: Vec<Value> = (0..AUTOSCALER_METRICS).map(metric).collect();
+        harness.create(autoscaler(&format!("a-{owner}"), json!({"metrics": all})));
+    }
+    assert!((most / 2..most).contains(&queries(&harness.store).len()));
 }
