@@ -328,7 +328,15 @@ impl AccountTokens {
     pub(crate) async fn authenticate(self: &Arc<Self>, token: &str) -> Result<(UserInfo, Credentials), ApiError> {
         let recipients = self.recipients(Vec::new());
         let refused = |problem: RefusedToken| ApiError::unauthorized(format!("the bearer token is refused: {problem}"));
-        let (proof, found) = self.identify(token, &recipients).await?.map_err(refused)?;
+        let (mut proof, found) = self.identify(token, &recipients).await?.map_err(refused)?;
+        // Each watch keeps the proof, and a token can have thousands of audiences.
+        if let Proof::Account(claims, _) = &mut proof
+            && found.audiences.len() > recipients.audiences.len()
+            && let TokenClaims::Bound(claims) = Arc::make_mut(claims)
+        {
+            let named = recipients.audiences.iter().filter(|own| found.audiences.contains(own));
+            claims.audiences = named.cloned().collect();
+        }
         let (tokens, token) = (self.clone(), token.to_owned());
         let is_valid = move || {
             let now = tokens.now();

@@ -12,7 +12,7 @@ use crate::status::ApiError;
 /// Path element that asks for all levels of fields.
 const RECURSIVE: &str = "*";
 
-/// Depth limit of a recursive response; some messages contain themselves.
+/// Depth limit of a recursive response.
 const DEPTH_MAX: usize = 8;
 
 /// Returns the documentation of a kind or field.
@@ -33,7 +33,7 @@ pub(crate) fn explain(request: &ExplainRequest, served: &Catalogue) -> Result<Ex
     };
     if let Some(kind) = custom_kind(info) {
         let metadata = schema::kind("", "v1", "Namespace").and_then(|message| message.field("metadata"));
-        let metadata = metadata.map(|field| explained(field, depth)).unwrap_or_default();
+        let metadata = metadata.map(|field| explained(field, depth, &[])).unwrap_or_default();
         return explain_custom::explain(kind, path, depth, metadata);
     }
     let root = ops
@@ -56,7 +56,7 @@ pub(crate) fn explain(request: &ExplainRequest, served: &Catalogue) -> Result<Ex
         response.r#type = type_name(field);
         message = message_of(field);
     }
-    response.fields = message.map(|message| fields(message, depth)).unwrap_or_default();
+    response.fields = message.map(|message| fields(message, depth, &[])).unwrap_or_default();
     Ok(response)
 }
 
@@ -84,24 +84,26 @@ fn message_of(field: &FieldSchema) -> Option<&'static MessageSchema> {
     }
 }
 
-fn fields(message: &'static MessageSchema, depth: usize) -> Vec<ExplainField> {
-    if depth == 0 {
+/// Explains the fields of a message, unless it is among the messages `above` it: a schema contains itself a dozen times.
+fn fields(message: &'static MessageSchema, depth: usize, above: &[&str]) -> Vec<ExplainField> {
+    if depth == 0 || above.contains(&message.name) {
         return Vec::new();
     }
+    let above = [above, &[message.name]].concat();
     let mut list = json_fields(message);
     list.sort_by_key(|field| field.json_name);
-    list.into_iter().map(|field| explained(field, depth)).collect()
+    list.into_iter().map(|field| explained(field, depth, &above)).collect()
 }
 
 /// Explains a field, with one level less below it.
-fn explained(field: &'static FieldSchema, depth: usize) -> ExplainField {
+fn explained(field: &'static FieldSchema, depth: usize, above: &[&str]) -> ExplainField {
     ExplainField {
         name: field.json_name.to_owned(),
         r#type: type_name(field),
         description: field.doc.to_owned(),
         required: field.required,
         fields: message_of(field)
-            .map(|message| fields(message, depth - 1))
+            .map(|message| fields(message, depth - 1, above))
             .unwrap_or_default(),
     }
 }
@@ -174,5 +176,15 @@ mod tests {
         assert_eq!(error.message(), "field \"spec.sails\" does not exist in Pod");
         let error = ask(&["spec", "nodeName", "x"]).expect_err("refused");
         assert_eq!(error.message(), "field \"spec.nodeName.x\" does not exist in Pod");
+    }
+
+    #[test]
+    fn a_message_is_not_explained_inside_itself() {
+        let definition = schema::kind("apiextensions.k8s.io", "v1", "CustomResourceDefinition").unwrap();
+        let mut path = ["spec", "versions", "schema", "openAPIV3Schema"].into_iter();
+        let schema = path.try_fold(definition, |message, name| message_of(find(message, name)?));
+        let found = fields(schema.unwrap(), 2, &[]);
+        let below = |name: &str| found.iter().find(|field| field.name == name).unwrap().fields.len();
+        assert_eq!((below("properties"), below("externalDocs")), (0, 2));
     }
 }

@@ -1,5 +1,7 @@
 //! Returns the documentation of a custom kind's fields, from the schema in its definition.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 use trireme_logic::{kinds::custom::CustomKind, object::KindOps as _};
 use trireme_proto::v1::{ExplainField, ExplainResponse};
@@ -47,12 +49,13 @@ fn fields(schema: &Value, depth: usize) -> Vec<ExplainField> {
         return Vec::new();
     }
     let required = schema.get("required").and_then(Value::as_array);
+    let required: BTreeSet<&str> = required.into_iter().flatten().filter_map(Value::as_str).collect();
     let properties = schema.get("properties").and_then(Value::as_object);
     let explained = properties.into_iter().flatten().map(|(name, field)| ExplainField {
         name: name.clone(),
         r#type: type_name(field),
         description: description(field),
-        required: required.is_some_and(|required| required.iter().any(|known| known == name)),
+        required: required.contains(name.as_str()),
         fields: fields(values(field), depth - 1),
     });
     explained.collect()

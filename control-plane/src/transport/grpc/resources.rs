@@ -40,6 +40,7 @@ use crate::{
         verbs::{self, Outcome, Sent, WriteOptions},
     },
     limits,
+    limits::EXPLAIN_REQUEST_MAX_BYTES,
     nodes::{NodeAccess, ResourceMetrics},
     registry::{
         self, DeleteOptions, Propagation, ReadFrom, Registry, Selection, large_objects,
@@ -149,6 +150,22 @@ impl ResourcesService {
         let now = self.registry.environment().now();
         let review = handlers::answer_review(identity, &namespace, review, &self.tokens, now).await?;
         answer.unstored(&*review, warnings)
+    }
+
+    /// Computes a response outside the worker threads. Every user may ask for it, and its cost depends on the definitions.
+    async fn describe_kinds<M: Message + 'static>(
+        &self,
+        identity: Identity,
+        describe: impl FnOnce(&kinds::Catalogue) -> Result<M, ApiError> + Send + 'static,
+    ) -> Result<Response<M>, Status> {
+        let (registry, mut effort) = (self.registry.clone(), large_objects::Effort::of_caller(&identity));
+        effort.is_slow = true;
+        let work = move || {
+            let described = describe(&identity.authorizer().kinds())?;
+            let room = registry.room_of_caller(&identity, described.encoded_len())?;
+            Ok(with_room(described, room))
+        };
+        Ok(large_objects::encode(effort, 0, work).await?)
     }
 
     fn answer(&self, encoding: i32, view: i32) -> Result<ItemFormat, ApiError> {
@@ -383,17 +400,18 @@ fn unknown(what: &str, value: i32) -> ApiError {
 #[tonic::async_trait]
 impl Resources for ResourcesService {
     async fn discover(&self, request: Request<DiscoverRequest>) -> Result<Response<DiscoverResponse>, Status> {
-        let identity = caller_of(&request)?;
-        let served = handlers::discover(&identity.authorizer().kinds());
-        let room = self.registry.room_of_caller(identity, served.encoded_len())?;
-        Ok(with_room(served, room))
+        self.describe_kinds(caller_of(&request)?.clone(), |kinds| Ok(handlers::discover(kinds)))
+            .await
     }
 
     async fn explain(&self, request: Request<ExplainRequest>) -> Result<Response<ExplainResponse>, Status> {
-        let identity = caller_of(&request)?;
-        let explained = handlers::explain(request.get_ref(), &identity.authorizer().kinds())?;
-        let room = self.registry.room_of_caller(identity, explained.encoded_len())?;
-        Ok(with_room(explained, room))
+        let (identity, request) = (caller_of(&request)?.clone(), request.into_inner());
+        if request.encoded_len() > EXPLAIN_REQUEST_MAX_BYTES {
+            let message = format!("the resource and the path are longer than {EXPLAIN_REQUEST_MAX_BYTES} bytes");
+            return Err(ApiError::bad_request(message).into());
+        }
+        self.describe_kinds(identity, move |kinds| handlers::explain(&request, kinds))
+            .await
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<Item>, Status> {

@@ -16,6 +16,7 @@ use trireme_proto::{
     },
     v1::ResourceRef,
 };
+use trireme_store::flow_control::ResponseReservation;
 use trireme_store::flow_control::attach_reservation_http;
 
 use super::{
@@ -167,11 +168,8 @@ impl RestService {
         // It can be many times larger than its bytes, and the next step can wait.
         drop(answer);
         let options = ResponseOptions::of(parts, query);
-        let mut response = created(Effort::of_caller(identity), options, format, bytes).await?;
-        let room = self.registry.room_of_caller(identity, size_bytes(&response))?;
-        if let Some(room) = room {
-            attach_reservation_http(&mut response, room);
-        }
+        let reserve = |bytes| self.registry.room_of_caller(identity, bytes);
+        let mut response = created(Effort::of_caller(identity), options, format, bytes, reserve).await?;
         warn(&mut response, &warnings);
         Ok(response)
     }
@@ -190,11 +188,16 @@ impl RestService {
         let token = self.tokens.create_for(&asked.permit, request).await?;
         let format = Accepted::of_failure(&text(&asked.parts.headers, header::ACCEPT));
         let bytes = review_bytes(&token, format)?;
-        let mut response = created(Effort::of(&asked.permit), asked.response_options, format, bytes).await?;
-        let room = self.registry.room(&asked.permit, size_bytes(&response))?;
-        if let Some(room) = room {
-            attach_reservation_http(&mut response, room);
-        }
+        drop(token);
+        let reserve = |bytes| self.registry.room(&asked.permit, bytes);
+        let mut response = created(
+            Effort::of(&asked.permit),
+            asked.response_options,
+            format,
+            bytes,
+            reserve,
+        )
+        .await?;
         warn(&mut response, &[document.warnings, warnings].concat());
         Ok(response)
     }
@@ -317,13 +320,18 @@ async fn created(
     options: ResponseOptions,
     format: Format,
     bytes: Vec<u8>,
+    reserve: impl Fn(usize) -> Result<Option<ResponseReservation>, ApiError>,
 ) -> Result<Response, ApiError> {
     effort.is_slow = format == Format::Yaml;
     let length = bytes.len();
-    large_objects::encode(effort, length, move || {
-        options.whole(StatusCode::CREATED, format, bytes)
-    })
-    .await
+    let while_waiting = reserve(bytes.capacity())?;
+    let encode = move || options.whole(StatusCode::CREATED, format, bytes);
+    let mut response = large_objects::encode(effort, length, encode).await?;
+    drop(while_waiting);
+    if let Some(room) = reserve(size_bytes(&response))? {
+        attach_reservation_http(&mut response, room);
+    }
+    Ok(response)
 }
 
 fn size_bytes(response: &Response) -> usize {
