@@ -8,6 +8,7 @@ use serde_json::Value;
 use trireme_logic::audit::{
     AuditEvent, AuditPolicy, AuditRule, AuditStage, ObjectReference, ResponseStatus, Target, without_credentials,
 };
+use trireme_logic::rbac::Access;
 use trireme_proto::api::authentication::v1::UserInfo;
 
 use crate::{
@@ -17,6 +18,9 @@ use crate::{
 
 /// HTTP codes of refused requests.
 const REFUSALS: [u16; 2] = [401, 403];
+
+/// End of a shortened text.
+const TRUNCATED: &str = "...TRUNCATED";
 
 /// Call whose credentials are in its body.
 pub(super) const JOIN: &str = "/trireme.v1.Cluster/Join";
@@ -79,7 +83,17 @@ impl Served<'_> {
     pub(super) fn write_line(&self, rule: &AuditRule, lines: &mut Vec<u8>) {
         let notes = self.notes;
         let (verb, object_ref) = match notes.access() {
-            Some((access, version)) => (access.verb, Some(ObjectReference::new(access, version))),
+            Some((access, version)) => {
+                let access = Access {
+                    verb: beginning(access.verb),
+                    group: beginning(access.group),
+                    resource: beginning(access.resource),
+                    subresource: beginning(access.subresource),
+                    namespace: beginning(access.namespace),
+                    name: beginning(access.name),
+                };
+                (access.verb, Some(ObjectReference::new(access, beginning(version))))
+            }
             None => (verb_of(self.method), None),
         };
         let decision = notes.decision();
@@ -104,8 +118,7 @@ impl Served<'_> {
             texts.insert("authorization.k8s.io/decision", word);
             texts.insert("authorization.k8s.io/reason", &decision.reason);
         }
-        let uri = without_credentials(self.uri.path_and_query().map_or("/", |path| path.as_str()));
-        let uri = shortened(&uri);
+        let uri = recorded_uri(self.uri.path_and_query().map_or("/", |path| path.as_str()));
         let user_agent = self.user_agent.and_then(|agent| agent.to_str().ok());
         // Errors of decoding, validation and admission can quote the object. They come after the permission check.
         let was_refused = decision
@@ -144,10 +157,23 @@ fn shortened(text: &str) -> Cow<'_, str> {
     if text.len() <= AUDIT_TEXT_MAX_BYTES {
         return Cow::Borrowed(text);
     }
-    Cow::Owned(format!(
-        "{}...TRUNCATED",
-        &text[..text.floor_char_boundary(AUDIT_TEXT_MAX_BYTES)]
-    ))
+    Cow::Owned(format!("{}{TRUNCATED}", beginning(text)))
+}
+
+fn beginning(text: &str) -> &str {
+    &text[..text.floor_char_boundary(AUDIT_TEXT_MAX_BYTES)]
+}
+
+/// Shortens a URI, and removes its credentials. The cut is after a whole word, because half a token is not recognized.
+fn recorded_uri(uri: &str) -> String {
+    let cut = beginning(uri).len();
+    let word_end = uri.bytes().skip(cut).position(|byte| b"/?&=;,".contains(&byte));
+    let words = word_end.map_or(uri, |length| &uri[..=cut + length]);
+    let mut kept = without_credentials(words);
+    if words.len() < uri.len() {
+        kept += TRUNCATED;
+    }
+    shortened(&kept).into_owned()
 }
 
 /// Returns an object as the rule wants it; `None` if it is too large.

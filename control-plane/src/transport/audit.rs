@@ -21,11 +21,12 @@ use tonic::Code;
 use trireme_logic::audit::{AuditStage, Target};
 
 use super::{
+    headers::check_delimiters,
     held_body::HeldBody,
     request_metrics::{ABANDONED, EndedRequest, RequestMetrics},
     request_span::id_of,
     rest,
-    routes::is_grpc,
+    routes::{is_grpc, refuse},
 };
 use crate::{
     audit::{AuditLog, Served, verb_of},
@@ -56,6 +57,10 @@ pub(crate) fn audited(router: Router, recorder: Arc<Recorder>) -> Router {
 }
 
 async fn observe(State(recorder): State<Arc<Recorder>>, mut request: Request, next: Next) -> Response {
+    // A record would parse the head, too.
+    if let Err(error) = check_delimiters(request.uri(), request.headers()) {
+        return refuse(&request, error);
+    }
     let _unanswered = recorder.requests.unanswered.token();
     let mut current = CurrentRequest::begin(recorder, &mut request);
     let mut response = next.run(request).await;

@@ -58,6 +58,8 @@ fn rewritten(body: Body, page: Page) -> impl Stream<Item = Result<Bytes, axum::E
                     }
                 }
             }
+            // One compressed frame can have thousands of pieces.
+            tokio::task::yield_now().await;
             match page.next_piece(&mut unread) {
                 Ok(output) if output.is_empty() => {}
                 Ok(output) => return Some((Ok(output.into()), Some((body, unread, page)))),
