@@ -29,7 +29,7 @@ use trireme_proto::{
 };
 use trireme_store::{flow_control::Flow, kv::Revision};
 
-use super::{notes::FlowUids, pacing::CheckPacing, tenant_of};
+use super::{notes::FlowUids, pacing::CheckPacing, permission_changes::PermissionChanges, tenant_of};
 use crate::{
     limits::{CLOSED_LEVEL_RETRY, DECISION_DEBT_MAX, GRANT_DEBT_MAX, PERMISSIONS_WAIT, REVIEWED_RULES_MAX_BYTES},
     pki::{GROUP_ADMINS, GROUP_NODES, GROUP_SERVERS, NODE_PREFIX, SERVER_PREFIX},
@@ -49,8 +49,8 @@ pub struct Authorizer {
     grants: CheckPacing,
     /// Priorities of requests.
     flows: RwLock<FlowIndex>,
-    /// Number of changes of roles, of bindings and of the owners of nodes.
-    changes: watch::Sender<u64>,
+    /// Changes of roles, of bindings and of the owners of nodes.
+    changes: watch::Sender<PermissionChanges>,
     /// Objects of nodes. Without it, nodes read only themselves.
     nodes: OnceLock<Arc<dyn NodeObjects>>,
     /// Revision that the index shows.
@@ -158,7 +158,7 @@ impl Default for Authorizer {
             costly_decisions: CheckPacing::new(DECISION_DEBT_MAX),
             grants: CheckPacing::new(GRANT_DEBT_MAX),
             flows: RwLock::default(),
-            changes: watch::Sender::new(0),
+            changes: watch::Sender::default(),
             nodes: OnceLock::new(),
             revision: watch::Sender::new(0),
             kinds: watch::Sender::default(),
@@ -177,15 +177,15 @@ impl Authorizer {
         }
         let mut nodes = changes.iter().filter_map(|change| change.of::<Node>());
         if nodes.any(|(old, new)| old.is_some_and(|old| changes_owner(old, new))) {
-            self.changes.send_modify(|number| *number += 1);
+            self.changes.send_modify(|numbers| numbers.note(""));
         }
-        let mut changes = changes.iter().filter(|change| change.info.group == rbac::GROUP);
-        if let Some(first) = changes.next() {
+        let changes = changes.iter().filter(|change| change.info.group == rbac::GROUP);
+        if changes.clone().next().is_some() {
             let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
-            index.apply(first);
-            changes.for_each(|change| index.apply(change));
+            changes.clone().for_each(|change| index.apply(change));
             drop(index);
-            self.changes.send_modify(|number| *number += 1);
+            self.changes
+                .send_modify(|numbers| changes.for_each(|change| numbers.note(&change.key.namespace)));
         }
         self.revision.send_if_modified(|present| {
             let is_newer = revision > *present;
@@ -247,7 +247,7 @@ impl Authorizer {
     }
 
     /// Returns a receiver that is notified of changes of roles, of bindings and of the owners of nodes.
-    pub(super) fn changes(&self) -> watch::Receiver<u64> {
+    pub(super) fn changes(&self) -> watch::Receiver<PermissionChanges> {
         self.changes.subscribe()
     }
 
@@ -515,7 +515,10 @@ pub(super) fn user(name: &str, groups: Vec<String>) -> UserInfo {
 
 #[cfg(test)]
 mod tests {
+    use trireme_logic::expressions::{AccessRequest, AccessTarget, Authorizer as _, ResourceTarget};
+
     use super::*;
+    use crate::auth::UserPermissions;
 
     fn access<'a>(verb: &'a str, group: &'a str, resource: &'a str, name: &'a str) -> Access<'a> {
         let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
@@ -649,6 +652,16 @@ mod tests {
             ..access("get", "", "pods", "web")
         };
         let role: Role = from_value(json!({"metadata": {"namespace": "shop", "name": "new"}})).expect("a role");
+        let of_policy = AccessRequest {
+            service_account: None,
+            verb: "get".to_owned(),
+            target: AccessTarget::Resource(ResourceTarget {
+                resource: "pods".to_owned(),
+                namespace: "shop".to_owned(),
+                name: "web".to_owned(),
+                ..ResourceTarget::default()
+            }),
+        };
         for (namespace, of_large) in [("bank", Ok(true)), ("shop", Err(TooCostly))] {
             authorizer.costly_decisions.charge(namespace, DECISION_DEBT_MAX);
             (0..3).for_each(|_| authorizer.grants.charge(namespace, GRANT_DEBT_MAX));
@@ -656,6 +669,8 @@ mod tests {
                 let user = user(name, Vec::new());
                 assert_eq!(authorizer.try_may(&user, access), expected);
                 assert_eq!(authorizer.may(&user, access), expected.is_ok());
+                let ask = |permissions: &UserPermissions<'_>| permissions.authorize(&of_policy).is_allowed;
+                assert_eq!(UserPermissions::evaluate(&authorizer, &user, ask), expected);
                 assert_eq!(
                     authorizer.explain(&user, access).map(|reason| reason.is_some()),
                     expected

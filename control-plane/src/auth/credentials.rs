@@ -98,9 +98,10 @@ pub(super) async fn expired(expires_at: Option<i64>, now: i64) -> ApiError {
 }
 
 /// Waits until the caller may no longer do what it was permitted: its credentials have ended, or a role or binding was taken
-/// away, so that `refusal` returns an error. Returns the reason.
+/// away, so that `refusal` returns an error. Returns the reason. With a `namespace`, the roles of other namespaces are ignored.
 pub(super) async fn permission_lost(
     identity: Identity,
+    namespace: Option<String>,
     refusal: impl Fn(&Identity) -> Option<ApiError> + Send + Sync,
     now: i64,
 ) -> ApiError {
@@ -110,7 +111,7 @@ pub(super) async fn permission_lost(
     let loss = async {
         let mut changes = identity.authorizer().changes();
         loop {
-            changes.borrow_and_update();
+            let seen = changes.borrow().latest(namespace.as_deref());
             if let Some(error) = refusal(&identity) {
                 return error;
             }
@@ -124,8 +125,9 @@ pub(super) async fn permission_lost(
                     pending::<()>().await;
                 }
             };
+            let changed = changes.wait_for(|numbers| numbers.latest(namespace.as_deref()) != seen);
             tokio::select! {
-                changed = changes.changed() => if changed.is_err() {
+                is_closed = async { changed.await.is_err() } => if is_closed {
                     pending::<()>().await;
                 },
                 () = check => {}

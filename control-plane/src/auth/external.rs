@@ -57,7 +57,7 @@ pub(crate) async fn authorize_external(
         }
     };
     Ok(PermissionEnd::at(
-        permission_lost(identity.clone(), refusal, now.seconds).boxed(),
+        permission_lost(identity.clone(), None, refusal, now.seconds).boxed(),
     ))
 }
 

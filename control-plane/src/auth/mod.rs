@@ -18,6 +18,7 @@ mod identity;
 mod notes;
 mod pacing;
 mod peer;
+mod permission_changes;
 mod permission_end;
 pub(crate) mod permit;
 mod priority;

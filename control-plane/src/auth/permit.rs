@@ -155,8 +155,9 @@ impl Permit {
             (Scope::Request(_), Role::Admin) => expired(self.identity.credentials().expires_at, now).boxed(),
             (Scope::Request(info), Role::User | Role::Node | Role::Anonymous) => {
                 let (info, selected) = (info.clone(), self.selected.clone());
+                let namespace = info.access(selected.name.as_deref()).namespace.to_owned();
                 let refusal = move |identity: &Identity| confirm(identity, &info, &selected).err();
-                permission_lost(self.identity.clone(), refusal, now).boxed()
+                permission_lost(self.identity.clone(), Some(namespace), refusal, now).boxed()
             }
             _ => pending().boxed(),
         }

@@ -1,19 +1,43 @@
 //! Permissions that expressions of policies ask for.
 
+use std::sync::OnceLock;
+
 use trireme_logic::{
     account_tokens,
     expressions::{AccessRequest, AccessTarget, Authorizer as AskedAuthorizer, Decision},
-    rbac::Access,
+    rbac::{Access, TooCostly},
 };
 use trireme_proto::api::authentication::v1::UserInfo;
 
 use super::{Authorizer, authorizer::user};
 
 /// Permissions of the user of a request, and of service accounts.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct UserPermissions<'a> {
-    pub(crate) authorizer: &'a Authorizer,
-    pub(crate) user: &'a UserInfo,
+    authorizer: &'a Authorizer,
+    user: &'a UserInfo,
+    failure: OnceLock<TooCostly>,
+}
+
+impl<'a> UserPermissions<'a> {
+    /// Evaluates expressions with the permissions of `user`.
+    ///
+    /// # Errors
+    /// Fails if a check had no answer. A tenant can cause that, so neither the expression nor its `failurePolicy` may decide.
+    pub(crate) fn evaluate<R>(
+        authorizer: &'a Authorizer,
+        user: &'a UserInfo,
+        evaluate: impl FnOnce(&Self) -> R,
+    ) -> Result<R, TooCostly> {
+        let failure = OnceLock::new();
+        let permissions = Self {
+            authorizer,
+            user,
+            failure,
+        };
+        let result = evaluate(&permissions);
+        permissions.failure.into_inner().map_or(Ok(result), Err)
+    }
 }
 
 impl AskedAuthorizer for UserPermissions<'_> {
@@ -37,12 +61,14 @@ impl AskedAuthorizer for UserPermissions<'_> {
                 self.authorizer.explain(user, access)
             }
         };
-        let error = reason.as_ref().err().map(ToString::to_string);
-        let reason = reason.unwrap_or_default();
+        let reason = reason.unwrap_or_else(|error| {
+            self.failure.get_or_init(|| error);
+            None
+        });
         Decision {
             is_allowed: reason.is_some(),
             reason: reason.unwrap_or_default(),
-            error,
+            error: None,
         }
     }
 }
@@ -61,6 +87,7 @@ mod tests {
         let permissions = UserPermissions {
             authorizer: &authorizer,
             user: &admin,
+            failure: OnceLock::new(),
         };
         let pods = AccessTarget::Resource(ResourceTarget {
             resource: "pods".to_owned(),

@@ -97,6 +97,6 @@ impl Viewer {
             let message = || format!("User \"{identity}\" may not see anything here; ask for a role such as `view`");
             (!has_use(&viewer)).then(|| ApiError::forbidden(message()))
         };
-        PermissionEnd::at(permission_lost(self.identity.clone(), refusal, now.seconds).boxed())
+        PermissionEnd::at(permission_lost(self.identity.clone(), None, refusal, now.seconds).boxed())
     }
 }

@@ -344,21 +344,20 @@ impl Reviewer<'_> {
             name: self.key.name.clone(),
             ..ResourceTarget::default()
         };
-        let permissions = UserPermissions {
-            authorizer: self.permit.identity().authorizer(),
-            user: &self.user,
-        };
         let (object, old_object) = shown.objects();
-        Ok(evaluate(Reviewed {
-            object,
-            old_object,
-            attributes: &attributes,
-            request: ReviewedRequest {
-                namespace,
-                authorizer: &permissions,
-                resource: &resource,
-            },
-        }))
+        let authorizer = self.permit.identity().authorizer();
+        Ok(UserPermissions::evaluate(authorizer, &self.user, |permissions| {
+            evaluate(Reviewed {
+                object,
+                old_object,
+                attributes: &attributes,
+                request: ReviewedRequest {
+                    namespace,
+                    authorizer: permissions,
+                    resource: &resource,
+                },
+            })
+        })?)
     }
 }
 

@@ -69,7 +69,11 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         },
         &["decision_error Decision.() string"],
     ),
-    Definition("allowed", allowed, &["decision_allowed Decision.() bool"]),
+    Definition(
+        "allowed",
+        |arguments, _| of_decision(arguments, |decision| Value::Bool(decision.is_allowed)),
+        &["decision_allowed Decision.() bool"],
+    ),
     Definition(
         "reason",
         |arguments, _| of_decision(arguments, |decision| Value::text(decision.reason.clone())),
@@ -154,16 +158,6 @@ fn check<'a>(arguments: &[Value<'a>], _: &Work) -> Outcome<'a> {
     verb.clone_into(&mut request.verb);
     let decision = check.authorizer.authorize(&request);
     Ok(Value::Library(Library::Decision(Arc::new(decision))))
-}
-
-/// Fails without a decision. Kubernetes returns false then, but here a tenant can cause the error to pass a negated check.
-fn allowed<'a>(arguments: &[Value<'a>], _: &Work) -> Outcome<'a> {
-    if let [Value::Library(Library::Decision(decision))] = arguments
-        && let Some(error) = &decision.error
-    {
-        return Err(EvaluationError::failed(error));
-    }
-    of_decision(arguments, |decision| Value::Bool(decision.is_allowed))
 }
 
 fn of_decision<'a>(arguments: &[Value<'a>], function: fn(&Decision) -> Value<'a>) -> Outcome<'a> {
