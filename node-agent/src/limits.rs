@@ -462,6 +462,12 @@ pub(crate) const POLICY_SELECTORS_MAX_BYTES: usize = 1 << 20;
 pub(crate) const POLICY_SELECTOR_MIN_BYTES: usize = 128;
 /// Maximum number of the kernel's sets for them. The kernel searches a table's sets one by one for each rule that it is given.
 pub(crate) const POLICY_SETS_PER_NAMESPACE_MAX: usize = 2_048;
+/// Maximum number of pods in those sets together, without the part that grows with the cluster. Each takes about 400 bytes.
+pub(crate) const POLICY_MEMBERS_PER_NAMESPACE_MAX: usize = 50_000;
+/// Further members for each pod that is a peer. So this many selectors always fit, whatever other tenants run.
+pub(crate) const POLICY_MEMBERS_PER_POD: usize = 16;
+/// Number of changed members after which these limits are checked again.
+pub(crate) const POLICY_UNCHECKED_MEMBERS_MAX: usize = 25_000;
 /// Maximum number of the kernel's entries for the services of one namespace on one node.
 pub(crate) const SERVICE_ENTRIES_PER_NAMESPACE_MAX: usize = 1_000_000;
 /// Time for which a pod's start waits for its network policies before it fails and is tried again.

@@ -257,7 +257,9 @@ pub fn cidr(value: &str) -> Vec<String> {
             Ok(std::net::IpAddr::V6(_)) => 128,
             Err(_) => return false,
         };
-        bits.parse::<u8>().is_ok_and(|bits| bits <= most)
+        // `parse` accepts a sign and any number of leading zeros.
+        bits.parse::<u8>()
+            .is_ok_and(|number| number <= most && number.to_string() == bits)
     });
     if good { Vec::new() } else { vec![NO_CIDR.into()] }
 }
@@ -463,5 +465,12 @@ mod tests {
     #[test]
     fn port_numbers() {
         assert!(port_number(0).len() == 1 && port_number(65_536).len() == 1 && port_number(1).is_empty());
+    }
+
+    #[test]
+    fn a_prefix_length_has_one_form() {
+        for (bits, is_valid) in [("0", true), ("8", true), ("08", false), ("+8", false)] {
+            assert_eq!(cidr(&format!("10.0.0.0/{bits}")).is_empty(), is_valid, "{bits}");
+        }
     }
 }

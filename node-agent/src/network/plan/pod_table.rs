@@ -1,16 +1,21 @@
 //! The tables for one agent's pods: host ports, and network policies.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use super::Protocol;
-use super::policies::{Direction, NamespacePolicies, PolicyChains, References, Usage, peer_set_name, port_set_name};
+use super::policies::{
+    Direction, NamespacePolicies, PeerCounts, PolicyChains, References, Usage, peer_set_name, port_set_name,
+};
 use super::services::Front;
 use super::table::{
     Action, Base, BaseKind, Bytes, BytesBuilder, FRONT, Family, Field, Hook, Match, Rule, SetKind, Table,
     endpoint_bytes,
 };
+use crate::limits;
 use crate::network::local::{LocalPod, LocalPods, ObjectState};
 use crate::network::range::AddressRange;
 use crate::network::state::{Changes, Key, NetworkState};
@@ -44,6 +49,8 @@ pub(crate) struct PodPlan {
     families: [FamilyPlan; 2],
     /// Some connection that was allowed may not be any more.
     is_narrowed: bool,
+    /// Members of peer sets that changed since the policies were written.
+    unchecked_members: usize,
 }
 
 /// Host ports, each with the pod's address and port. The unspecified address stands for every address of the machine.
@@ -74,6 +81,8 @@ struct FamilyPlan {
     sets: BTreeSet<String>,
     /// See [`PolicyChains::incomplete`].
     incomplete: BTreeSet<String>,
+    /// True if a refused rule may fit once pods leave its peers.
+    has_refused_members: bool,
     /// Addresses of the present pods that a policy has isolated at some time.
     once_isolated: BTreeSet<(IpAddr, Direction)>,
 }
@@ -86,6 +95,7 @@ impl PodPlan {
             pods: Arc::default(),
             families: [Family::V4, Family::V6].map(|family| FamilyPlan::new(family, &name)),
             is_narrowed: false,
+            unchecked_members: 0,
         }
     }
 
@@ -167,9 +177,28 @@ impl PodPlan {
         ports.get(&front).or_else(|| ports.get(&at_any_address(front))).copied()
     }
 
-    fn is_anew(&self, changes: &Changes, pods: &Arc<LocalPods>) -> bool {
-        let concerns_policies = |key: &Key| matches!(key, Key::Policy(..) | Key::Settings);
-        changes.all || !Arc::ptr_eq(&self.pods, pods) || changes.keys.iter().any(concerns_policies)
+    fn is_anew(&self, state: &NetworkState, changes: &Changes, pods: &Arc<LocalPods>) -> bool {
+        let concerns_policies = |key: &Key| match key {
+            Key::Pod(..) => self.families.iter().any(|family| family.has_refused_members),
+            _ => matches!(key, Key::Policy(..) | Key::Settings),
+        };
+        changes.all
+            || !Arc::ptr_eq(&self.pods, pods)
+            || changes.keys.iter().any(concerns_policies)
+            || self.unchecked_members_after(state, changes) > limits::POLICY_UNCHECKED_MEMBERS_MAX
+    }
+
+    fn unchecked_members_after(&self, state: &NetworkState, changes: &Changes) -> usize {
+        let changed = changes.keys.iter().filter_map(|key| match key {
+            Key::Pod(namespace, name) => state.pods.get(&(namespace.clone(), name.clone())),
+            _ => None,
+        });
+        let is_used = |number: &&u64| {
+            self.families
+                .iter()
+                .any(|family| family.references.peer_sets.contains(number))
+        };
+        self.unchecked_members + changed.flat_map(|pod| &pod.peer_sets).filter(is_used).count()
     }
 
     /// Copies the part of the state that [`PodPlan::update`] reads, so that it need not hold the state's lock.
@@ -179,7 +208,7 @@ impl PodPlan {
             settings: state.settings.clone(),
             ..NetworkState::default()
         };
-        if self.is_anew(changes, pods) {
+        if self.is_anew(state, changes, pods) {
             let namespaces: BTreeSet<&String> = pods.values().map(|pod| &pod.namespace).collect();
             for (name, policy) in &state.policies {
                 if namespaces.contains(&name.0) {
@@ -203,7 +232,12 @@ impl PodPlan {
 
     /// Brings the plan to a newer state.
     pub(crate) fn update(&mut self, state: &NetworkState, changes: &Changes, pods: &Arc<LocalPods>) {
-        let is_anew = self.is_anew(changes, pods);
+        let is_anew = self.is_anew(state, changes, pods);
+        self.unchecked_members = if is_anew {
+            0
+        } else {
+            self.unchecked_members_after(state, changes)
+        };
         self.pods = Arc::clone(pods);
         for family in &mut self.families {
             if is_anew {
@@ -286,6 +320,7 @@ impl FamilyPlan {
             chains: BTreeSet::new(),
             sets: BTreeSet::new(),
             incomplete: BTreeSet::new(),
+            has_refused_members: false,
             once_isolated: BTreeSet::new(),
         }
     }
@@ -392,13 +427,19 @@ impl FamilyPlan {
         let family = self.table.family;
         let mut references = References::default();
         let mut namespaces: BTreeMap<&str, (NamespacePolicies<'_>, Usage)> = BTreeMap::new();
+        let peers = LazyCell::new(|| PeerCounts::of(state));
         self.incomplete.clear();
         let present: BTreeSet<IpAddr> = pods_of(pods, family).map(|(_, address)| address).collect();
         self.once_isolated.retain(|(address, _)| present.contains(address));
         let mut chains: BTreeMap<String, Vec<Rule>> = BTreeMap::new();
         let mut members: BTreeMap<(Direction, String), BTreeMap<Bytes, Bytes>> = BTreeMap::new();
         for (pod, address) in pods_of(pods, family) {
-            let read = || (NamespacePolicies::of(state, &pod.namespace), Usage::default());
+            let read = || {
+                (
+                    NamespacePolicies::of(state, &pod.namespace),
+                    Usage::new(Rc::clone(&peers)),
+                )
+            };
             let (of_namespace, usage) = namespaces.entry(&pod.namespace).or_insert_with(read);
             self.incomplete.extend(of_namespace.incomplete());
             for direction in Direction::ALL {
@@ -431,6 +472,7 @@ impl FamilyPlan {
                 chains.insert(name, written.rules);
             }
         }
+        self.has_refused_members = namespaces.values().any(|(_, usage)| usage.has_refused_members);
         let mut sets: BTreeSet<String> = members.keys().map(|(_, name)| name.clone()).collect();
         let mut is_changed = false;
         for ((direction, name), pods) in &members {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::LazyLock;
 
 use prost::Message;
@@ -187,15 +188,44 @@ pub(crate) struct PolicyChains {
 /// The ports of a pod by name. Several containers can have a port of one name.
 type NamedPorts<'a> = BTreeMap<&'a str, Vec<&'a LocalPort>>;
 
+/// Sizes of the peer sets.
+#[derive(Debug, Default)]
+pub(super) struct PeerCounts {
+    pods: usize,
+    members: BTreeMap<u64, usize>,
+}
+
+impl PeerCounts {
+    pub(super) fn of(state: &NetworkState) -> Rc<Self> {
+        let mut members = BTreeMap::new();
+        for number in state.pods.values().flat_map(|pod| &pod.peer_sets) {
+            *members.entry(*number).or_default() += 1;
+        }
+        let pods = state.pods.len();
+        Rc::new(Self { pods, members })
+    }
+}
+
 /// The kernel's rules and sets that the policies of one namespace take.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     rules: usize,
     refused_items: usize,
     sets: BTreeSet<String>,
+    peers: Rc<PeerCounts>,
+    members: usize,
+    /// True if a rule was refused for the number of its peers' pods.
+    pub(super) has_refused_members: bool,
 }
 
 impl Usage {
+    pub(super) fn new(peers: Rc<PeerCounts>) -> Self {
+        Self {
+            peers,
+            ..Self::default()
+        }
+    }
+
     /// Counts a rule of a policy; returns false if it does not fit.
     fn admit(&mut self, rule: &NetworkPolicyRule, named: &NamedPorts<'_>, direction: Direction) -> bool {
         let rules = self.rules.saturating_add(size_of_rule(rule, named));
@@ -212,7 +242,16 @@ impl Usage {
         if self.sets.len() + new.len() > limits::POLICY_SETS_PER_NAMESPACE_MAX {
             return false;
         }
-        self.rules = rules;
+        let added = rule
+            .peer_sets
+            .iter()
+            .filter(|number| new.contains(&peer_set_name(**number)));
+        let members = self.members + added.filter_map(|number| self.peers.members.get(number)).sum::<usize>();
+        if members > limits::POLICY_MEMBERS_PER_NAMESPACE_MAX + limits::POLICY_MEMBERS_PER_POD * self.peers.pods {
+            self.has_refused_members = true;
+            return false;
+        }
+        (self.rules, self.members) = (rules, members);
         self.sets.extend(new);
         true
     }

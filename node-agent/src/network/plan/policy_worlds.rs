@@ -606,3 +606,31 @@ fn each_namespace_has_its_own_limit_for_the_review_of_connections() {
     });
     assert_eq!((ended, review.skipped), ([true, false, true, true, true, true], 2));
 }
+
+#[test]
+fn a_rule_is_left_out_while_its_peers_have_too_many_pods() {
+    use crate::network::state::Key;
+    let (mut world, peer_sets) = (World::new(0), Vec::from_iter(0..1_000));
+    let policy = NetworkPolicyRules {
+        isolates_ingress: true,
+        ingress: vec![NetworkPolicyRule {
+            peer_sets: peer_sets.clone(),
+            ..NetworkPolicyRule::default()
+        }],
+        ..NetworkPolicyRules::default()
+    };
+    world.state.policies = [(("default".into(), "wide".into()), policy)].into();
+    let mut plan = PodPlan::new("test");
+    plan.update(&world.state, &all_changes(), &world.pods);
+    let count = 2 * crate::limits::POLICY_MEMBERS_PER_NAMESPACE_MAX / peer_sets.len();
+    for (peer_sets, incomplete) in [(vec![1], 0), (peer_sets, 1), (vec![1], 0)] {
+        for name in (0..count).map(|number| number.to_string()) {
+            let pod = world.state.pods.entry(("other".into(), name.clone())).or_default();
+            pod.peer_sets.clone_from(&peer_sets);
+            let keys = [Key::Pod("other".into(), name)].into();
+            let changes = Changes { all: false, keys };
+            plan.update(&plan.inputs(&world.state, &changes, &world.pods), &changes, &world.pods);
+        }
+        assert_eq!(plan.incomplete_policies().len(), incomplete);
+    }
+}
