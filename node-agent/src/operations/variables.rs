@@ -2,6 +2,7 @@
 
 use super::{OperationContext, Order, OrderFailure, failure};
 use crate::limits;
+use crate::network::state::SharedNetwork;
 use crate::paths::{join_component, open_shared};
 use crate::pod::env::{Budget, ConfigProblem, Context, StartVariables};
 use crate::pod::env_file::{self, EnvFiles};
@@ -39,7 +40,7 @@ impl OperationContext {
         };
         let refused = |message: String| failure("CreateContainerConfigError", message);
         let directory = self.layout.pod(&order.identity.uid);
-        let services = self.service_variables(pod, &order.identity.namespace).await;
+        let (network, namespace) = (self.network_for(pod).await, order.identity.namespace.clone());
         let (pod, node, container) = (Arc::clone(pod), Arc::clone(&self.node), container.clone());
         let (latest, addresses) = (order.references.clone(), order.pod_addresses.clone());
         let mut resolved = config.clone();
@@ -51,6 +52,9 @@ impl OperationContext {
                 let directory = directory.map_err(|error| ConfigProblem(error.to_string()))?;
                 read_all(&directory.join("volumes"), wanted)?
             };
+            let has_links = spec_of(&pod).enable_service_links.unwrap_or(true);
+            let services = network.map(|network| service_env::variables(&network.read(), &namespace, has_links));
+            let services = services.unwrap_or_default();
             let references = Arc::clone(&latest.borrow());
             let context = Context {
                 pod: &pod,
@@ -66,16 +70,16 @@ impl OperationContext {
         Ok(())
     }
 
-    async fn service_variables(&self, pod: &Pod, namespace: &str) -> Vec<(String, String)> {
+    /// Returns the state with the services; `None` if pods cannot reach them.
+    async fn network_for(&self, pod: &Pod) -> Option<SharedNetwork> {
         if !self.has_pod_network() {
-            return Vec::new();
+            return None;
         }
         // A container can restart just after the agent. Static pods can run without a cluster.
         if !is_static(pod) {
             self.await_network().await;
         }
-        let has_links = spec_of(pod).enable_service_links.unwrap_or(true);
-        service_env::variables(&self.network.read(), namespace, has_links)
+        Some(self.network.clone())
     }
 }
 
