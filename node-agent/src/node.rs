@@ -267,6 +267,8 @@ pub(crate) fn machine_labels(config: &AgentConfig) -> BTreeMap<String, String> {
         ("kubernetes.io/hostname", config.node_name.as_str()),
         ("kubernetes.io/os", "linux"),
         ("kubernetes.io/arch", architecture()),
+        ("beta.kubernetes.io/os", "linux"),
+        ("beta.kubernetes.io/arch", architecture()),
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()))
     .into()

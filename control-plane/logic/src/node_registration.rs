@@ -44,16 +44,19 @@ pub const ANSWERS_DNS: &str = "trireme.io/answers-dns";
 
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 /// Labels with facts about the machine. An agent may change them whenever it registers.
-const MACHINE_LABELS: [&str; 2] = ["kubernetes.io/os", "kubernetes.io/arch"];
+const MACHINE_LABELS: [&str; 4] = [
+    "kubernetes.io/os",
+    "kubernetes.io/arch",
+    "beta.kubernetes.io/os",
+    "beta.kubernetes.io/arch",
+];
 /// Other labels of Kubernetes' own domains that an agent may set when its Node is created, as kubelets may.
-const REGISTRATION_LABELS: [&str; 8] = [
+const REGISTRATION_LABELS: [&str; 6] = [
     "topology.kubernetes.io/region",
     "topology.kubernetes.io/zone",
     "failure-domain.beta.kubernetes.io/region",
     "failure-domain.beta.kubernetes.io/zone",
     "beta.kubernetes.io/instance-type",
-    "beta.kubernetes.io/os",
-    "beta.kubernetes.io/arch",
     "node.kubernetes.io/instance-type",
 ];
 /// Domains in which kubelets may set any label.
