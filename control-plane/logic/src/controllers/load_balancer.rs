@@ -37,6 +37,7 @@ use crate::{
     },
     node_registration::{host_ports, host_udp_ports},
     object::ObjectKey,
+    validation::names,
     world::{Change, HostPort, World},
 };
 
@@ -440,7 +441,8 @@ fn properties(node: &Node) -> (bool, [Vec<String>; 2], [BTreeSet<u16>; 2]) {
 fn addresses(node: &Node) -> (Vec<String>, Vec<String>) {
     let of_type = |wanted: &str| {
         let all = node.status.iter().flat_map(|status| &status.addresses);
-        let found = all.filter(|address| address.r#type == wanted);
+        // A node can report any text, and one invalid address gets a service's whole status refused.
+        let found = all.filter(|address| address.r#type == wanted && names::ip_address(&address.address).is_empty());
         found.map(|address| address.address.clone()).collect()
     };
     (of_type("ExternalIP"), of_type("InternalIP"))
@@ -805,5 +807,14 @@ mod tests {
         assert_eq!(given(&world).unwrap(), ["192.0.2.1"]);
         put::<Service>(&mut world, &service("Local", "example.org/cloud".into()));
         assert_eq!(given(&world), None, "another program serves this class");
+    }
+
+    #[test]
+    fn invalid_addresses_of_nodes_are_left_out() {
+        let reported = ["junk", "10.0.0.1"].map(|address| json!({"type": "InternalIP", "address": address}));
+        let node: Node = decode_value(&json!({"status": {"addresses": reported}}))
+            .expect("a node")
+            .value;
+        assert_eq!(addresses(&node).1, ["10.0.0.1"]);
     }
 }
