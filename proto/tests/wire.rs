@@ -106,6 +106,8 @@ fn secrets_are_base64() {
     let secret: Secret = serde_json::from_value(json!({"data": {"k": "AAH/"}})).unwrap();
     assert_eq!(secret.data["k"].as_ref(), [0, 1, 255]);
     assert_eq!(json::encode_value(&secret).unwrap()["data"], json!({"k": "AAH/"}));
+    let with_unused_bits: Secret = serde_json::from_value(json!({"data": {"k": "QR=="}})).unwrap();
+    assert_eq!(with_unused_bits.data["k"].as_ref(), b"A");
     let error = json::decode::<Secret>(br#"{"data": {"k": "*"}}"#).unwrap_err();
     assert_eq!(error.path, "data.k");
     assert!(error.message.contains("expected base64"), "{error}");

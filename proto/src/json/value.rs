@@ -5,13 +5,17 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use bytes::Bytes;
 use serde::de::{DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
 use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Context;
+
+/// Standard base64. Like Go, it ignores the unused bits of the last character.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 /// Floats below this number, 2 to the 53, are written as integers if they are whole. Greater ones are not exact.
 const WHOLE_FLOAT_MAX: f64 = 9_007_199_254_740_992.0;

@@ -179,6 +179,8 @@ impl Fields {
     /// Returns the default value of a key field.
     fn default_of(self, key: &str) -> Option<Scalar> {
         match self {
+            // The option `default_value` cannot be empty.
+            Self::Message(message) if message.name == "LocalObjectReference" => Some(Scalar::Text("".into())),
             Self::Message(message) => {
                 let default = message.field(key).and_then(|field| field.default_value);
                 default.map(|text| Scalar::Text(text.into()))
