@@ -180,16 +180,31 @@ fn own_directory(layout: &Layout, volume: &PersistentVolume) -> io::Result<PathB
     join_component(&layout.volumes(), name).map_err(io::Error::other)
 }
 
-/// Makes the directory of a volume if it does not exist. All users can write to it, until the pod sets another mode.
+/// Returns the mark of a volume that has had a directory. It is outside the directory of volumes, which can be another disk.
+fn mark_of(directory: &Path) -> PathBuf {
+    let marks = directory.parent().unwrap_or(directory).with_extension("used");
+    marks.join(directory.file_name().unwrap_or_default())
+}
+
+/// Makes the directory of a new volume. All users can write to it, until the pod sets another mode.
+///
+/// # Errors
+/// Fails if the volume has lost its directory. A database would otherwise start empty.
 pub(super) fn make(directory: &Path) -> io::Result<()> {
-    if !super::make_open_directory(directory)? {
-        return Ok(());
+    let mark = mark_of(directory);
+    if mark.exists() && !directory.try_exists()? {
+        return Err(io::Error::other(format!(
+            "{} is missing; mount its disk, or create the directory to start without data",
+            directory.display()
+        )));
     }
     // Data that a pod has synced must not lose its directory with the machine's power.
-    match directory.parent() {
-        Some(parent) => File::open(parent)?.sync_all(),
-        None => Ok(()),
+    if super::make_open_directory(directory)?
+        && let Some(parent) = directory.parent()
+    {
+        File::open(parent)?.sync_all()?;
     }
+    std::fs::create_dir_all(mark)
 }
 
 /// Removes the directory of a deleted volume with all data. Deletes nothing below a mount.
@@ -198,6 +213,7 @@ pub(crate) fn remove(layout: &Layout, volume: &PersistentVolume) -> io::Result<(
         return Err(io::Error::other("the volume is not a directory of this agent"));
     }
     let directory = own_directory(layout, volume)?;
+    remove_tree(&mark_of(&directory))?;
     // An administrator has moved the data to another disk. That stays mounted, with the data.
     if directory.is_symlink() {
         return std::fs::remove_file(directory);
@@ -369,7 +385,8 @@ mod tests {
     #[test]
     fn a_new_directory_is_open_and_keeps_the_mode_that_a_pod_sets() {
         let directory = tempfile::tempdir().unwrap();
-        let volume = directory.path().join("pvc-1");
+        let volume = directory.path().join("volumes/pvc-1");
+        std::fs::create_dir(volume.parent().unwrap()).unwrap();
         let mode = || std::fs::metadata(&volume).unwrap().permissions().mode() & 0o7777;
         make(&volume).unwrap();
         assert_eq!(mode(), OPEN_DIRECTORY_MODE);
@@ -402,5 +419,18 @@ mod tests {
         remove(&layout, &own("/elsewhere/pvc-1")).unwrap();
         remove(&layout, &own("/elsewhere/pvc-1")).unwrap();
         assert_eq!(std::fs::read_dir(layout.volumes()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_lost_directory_is_not_replaced_until_its_volume_is_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let layout = Layout::new(directory.path().join("data"));
+        std::fs::create_dir_all(layout.volumes()).unwrap();
+        let volume = layout.volumes().join("pvc-1");
+        make(&volume).unwrap();
+        std::fs::remove_dir(&volume).unwrap();
+        assert!(make(&volume).unwrap_err().to_string().contains("is missing"));
+        remove(&layout, &own("/data/volumes/pvc-1")).unwrap();
+        make(&volume).unwrap();
     }
 }
