@@ -104,8 +104,8 @@ fn wanted(world: &World, service: &Service, present: Option<&Endpoints>) -> Endp
         }),
         ..Endpoints::default()
     });
-    wanted.subsets = subsets::of(world, service);
-    let is_truncated = subsets::truncate(&mut wanted.subsets, ADDRESSES_PER_ENDPOINTS);
+    let (subsets, is_truncated) = subsets::of(world, service, ADDRESSES_PER_ENDPOINTS);
+    wanted.subsets = subsets;
     let meta = wanted.metadata.get_or_insert_default();
     meta.labels.clone_from(&metadata_of(service).labels);
     meta.labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());

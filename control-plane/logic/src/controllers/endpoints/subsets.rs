@@ -21,8 +21,16 @@ type Port = (String, i32, String, Option<String>);
 /// Address and uid of a pod.
 type PodKey<'a> = (&'a str, &'a str);
 
-/// Returns the subsets of a Service.
-pub(super) fn of(world: &World, service: &Service) -> Vec<EndpointSubset> {
+/// A subset with positions in place of addresses. Before it is truncated, each pod can be in one subset for each port.
+#[derive(Default)]
+pub(super) struct Subset {
+    pub(super) addresses: Vec<usize>,
+    pub(super) not_ready_addresses: Vec<usize>,
+    pub(super) ports: Vec<EndpointPort>,
+}
+
+/// Returns the subsets of a Service with at most so many addresses, and true if any address is left out.
+pub(super) fn of(world: &World, service: &Service, most: usize) -> (Vec<EndpointSubset>, bool) {
     let spec = service.spec.clone().unwrap_or_default();
     let mut addresses: BTreeMap<PodKey<'_>, (EndpointAddress, bool)> = BTreeMap::new();
     let publishes = spec.publish_not_ready_addresses;
@@ -54,23 +62,36 @@ pub(super) fn of(world: &World, service: &Service) -> Vec<EndpointSubset> {
     for (port, places) in by_port {
         by_places.entry(places).or_default().extend(port.map(endpoint_port));
     }
-    let mut groups: BTreeMap<BTreeSet<PodKey<'_>>, Vec<EndpointPort>> = BTreeMap::new();
+    let (keys, addresses): (Vec<_>, Vec<_>) = addresses.into_iter().unzip();
+    let mut groups: BTreeMap<Vec<usize>, Vec<EndpointPort>> = BTreeMap::new();
     for (places, ports) in by_places {
-        let keys = places.iter().flat_map(|place| &members[*place]);
-        groups.insert(keys.copied().collect(), ports);
+        let own = places.iter().flat_map(|place| &members[*place]);
+        let mut positions: Vec<usize> = own.filter_map(|key| keys.binary_search(key).ok()).collect();
+        positions.sort_unstable();
+        groups.insert(positions, ports);
     }
-    let subset = |(keys, ports): (BTreeSet<PodKey<'_>>, Vec<EndpointPort>)| {
-        let found = keys.iter().filter_map(|key| addresses.get(key));
-        let (ready, others): (Vec<_>, Vec<_>) = found.partition(|(_, is_ready)| *is_ready);
-        let list =
-            |found: Vec<&(EndpointAddress, bool)>| found.into_iter().map(|(address, _)| address.clone()).collect();
-        EndpointSubset {
-            addresses: list(ready),
-            not_ready_addresses: list(others),
+    let mut subsets = Vec::new();
+    for (positions, ports) in groups {
+        let (addresses, not_ready_addresses) = positions.into_iter().partition(|position| addresses[*position].1);
+        subsets.push(Subset {
+            addresses,
+            not_ready_addresses,
             ports,
-        }
+        });
+    }
+    let is_truncated = truncate(&mut subsets, most);
+    let list = |positions: Vec<usize>| {
+        positions
+            .iter()
+            .map(|position| addresses[*position].0.clone())
+            .collect()
     };
-    groups.into_iter().map(subset).collect()
+    let filled = subsets.into_iter().map(|subset| EndpointSubset {
+        addresses: list(subset.addresses),
+        not_ready_addresses: list(subset.not_ready_addresses),
+        ports: subset.ports,
+    });
+    (filled.collect(), is_truncated)
 }
 
 /// The pod's address in the first address family of the Service.
@@ -112,7 +133,7 @@ fn endpoint_port((name, port, protocol, app_protocol): Port) -> EndpointPort {
 
 /// Cuts the subsets to a number of addresses in all, each by the same share. Ready addresses stay first. Returns whether any
 /// address is left out.
-pub(super) fn truncate(subsets: &mut Vec<EndpointSubset>, most: usize) -> bool {
+pub(super) fn truncate(subsets: &mut Vec<Subset>, most: usize) -> bool {
     let ready: usize = subsets.iter().map(|subset| subset.addresses.len()).sum();
     let others: usize = subsets.iter().map(|subset| subset.not_ready_addresses.len()).sum();
     if ready + others <= most {

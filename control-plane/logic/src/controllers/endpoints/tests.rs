@@ -5,7 +5,10 @@ use trireme_proto::api::{
     meta::v1::IntOrString,
 };
 
-use super::{EndpointsController, HEADLESS, LEADER, MANAGED_BY, MANAGER, OVER_CAPACITY, subsets::truncate};
+use super::{
+    EndpointsController, HEADLESS, LEADER, MANAGED_BY, MANAGER, OVER_CAPACITY,
+    subsets::{Subset, truncate},
+};
 use crate::{
     controllers::endpoint_slice::EndpointSliceController,
     facts::conditions,
@@ -145,17 +148,17 @@ fn an_object_holds_a_limited_number_of_addresses() {
 
 #[test]
 fn each_subset_loses_the_same_share() {
-    let subset = |ready: usize, others: usize| EndpointSubset {
+    let subset = |ready: usize, others: usize| Subset {
         addresses: vec![Default::default(); ready],
         not_ready_addresses: vec![Default::default(); others],
-        ..EndpointSubset::default()
+        ..Subset::default()
     };
     for (given, most, expected) in [
         (vec![(5, 5)], 10, vec![(5, 5)]),
         (vec![(30, 5), (10, 0), (0, 3)], 20, vec![(15, 0), (5, 0)]),
         (vec![(5, 30), (5, 10)], 20, vec![(5, 8), (5, 2)]),
     ] {
-        let mut subsets: Vec<EndpointSubset> = given.iter().map(|(ready, others)| subset(*ready, *others)).collect();
+        let mut subsets: Vec<Subset> = given.iter().map(|(ready, others)| subset(*ready, *others)).collect();
         assert_eq!(truncate(&mut subsets, most), given != expected);
         let left: Vec<(usize, usize)> = subsets
             .iter()
