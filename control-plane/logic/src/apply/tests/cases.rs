@@ -387,3 +387,12 @@ fn bad_configurations_are_named() {
         assert_eq!(server.refusal("me", config).to_string(), expected);
     }
 }
+
+#[test]
+fn a_pull_secret_needs_no_name() {
+    let mut config = nginx(json!({}), json!({"image": "nginx"}));
+    config["spec"]["template"]["spec"]["imagePullSecrets"] = json!([{}]);
+    let mut server = deployment();
+    server.apply("me", config.clone()).apply("other", config);
+    assert_eq!(server.managers.len(), 2);
+}
