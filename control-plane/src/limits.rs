@@ -502,11 +502,18 @@ pub const READERS_WAIT: Duration = Duration::from_millis(200);
 /// Time for which it waits on a worker thread.
 pub const READERS_WAIT_ON_WORKER: Duration = Duration::from_millis(2);
 
+/// Estimated memory of the replaced objects that wait for one loop, in bytes. Half the memory of all objects is added, because a loop
+/// that is further behind reads all of them.
+pub const CHANGE_QUEUE_BYTES: usize = 64 << 20;
+
 /// Time from which a controller's search for the keys of one change is slow.
 pub const SLOW_KEY_SEARCH: Duration = Duration::from_micros(500);
 
 /// Time of a controller's slow searches in one batch of changes, after which all its keys are reconciled instead.
 pub const SLOW_KEY_SEARCHES_MAX: Duration = Duration::from_millis(200);
+
+/// Maximum number of audiences in a `TokenReview`. Each is compared with all audiences of the token.
+pub const REVIEW_AUDIENCES_MAX: usize = 32;
 
 /// Maximum size of a request for the documentation of a field, in bytes.
 pub const EXPLAIN_REQUEST_MAX_BYTES: usize = 1 << 10;

@@ -4,6 +4,7 @@
 //! own, and reads under a lock for which no other task waits long.
 
 use std::{
+    cell::Cell,
     future::poll_fn,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -19,9 +20,15 @@ use tokio::{
 
 use crate::limits::{READERS_WAIT, READERS_WAIT_ON_WORKER};
 
-/// Returns false in a simulation, which has only one thread.
+thread_local! {
+    static IS_LOOP_THREAD: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Returns true if the caller may use [`block_in_place`]. A simulation has only one thread. A loop would move to a thread of the
+/// server's runtime, whose shutdown would then wait for ever.
 pub(crate) fn has_workers() -> bool {
-    Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
+    !IS_LOOP_THREAD.get()
+        && Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
 /// A thread for a loop. It starts with its first task, and lasts as long as the process.
@@ -53,6 +60,7 @@ impl LoopThread {
             let built = Builder::new_multi_thread()
                 .worker_threads(1)
                 .thread_name(self.name)
+                .on_thread_start(|| IS_LOOP_THREAD.set(true))
                 .build();
             built.expect("a runtime without drivers opens nothing")
         });
@@ -61,6 +69,13 @@ impl LoopThread {
             task.as_mut().poll(context)
         });
         tasks.spawn_on(at_home, runtime.handle());
+    }
+
+    /// Computes a value on this thread.
+    pub(crate) async fn compute<T: Send + 'static>(&'static self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let mut task = JoinSet::new();
+        self.spawn(&mut task, async move { work() });
+        task.join_all().await.remove(0)
     }
 }
 
@@ -170,5 +185,18 @@ mod tests {
         let lock = SnapshotLock::<u32>::default();
         thread::scope(|threads| threads.spawn(|| lock.write(|_| panic!("planted"))).join().unwrap_err());
         lock.read(|_| ());
+    }
+
+    #[test]
+    fn the_runtime_stops_after_a_loop_has_waited_for_a_reader() {
+        static THREAD: LoopThread = LoopThread::new("test");
+        let (stopped, has_stopped) = mpsc::channel();
+        thread::spawn(move || {
+            let (runtime, lock) = (Runtime::new().unwrap(), SnapshotLock::<u32>::default());
+            runtime.block_on(THREAD.compute(move || lock.read(|_| lock.write(|value| *value += 1))));
+            drop(runtime);
+            stopped.send(()).unwrap();
+        });
+        has_stopped.recv_timeout(DEADLINE).unwrap();
     }
 }

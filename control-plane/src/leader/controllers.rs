@@ -1,11 +1,11 @@
 //! Runs the controllers on the leading server.
 //!
-//! One task receives changes, queues the affected keys, and reconciles them against the world. Writes run in tasks of
+//! A task receives changes, queues the affected keys, and reconciles them against the world. Writes run in tasks of
 //! their own. A key is reconciled again only after the world contains the key's last write.
 //!
 //! A panic in a controller's decision is logged, and stops neither the other keys nor the server.
 
-use std::{collections::BTreeSet, iter::once, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::{
     task::{JoinError, JoinSet},
@@ -33,36 +33,51 @@ use crate::{
         NODE_HEALTH_PERIOD, RECONCILE_TIME_SLICE, RECONCILES_CONCURRENT, RECONCILES_PER_TURN, REVIEWED_RECONCILES_MAX,
         SLOW_KEY_SEARCH, SLOW_KEY_SEARCHES_MAX,
     },
+    threads::LoopThread,
     trace::TimedSpan,
 };
 
-/// Runs until it is dropped.
-pub(super) async fn run(context: Arc<LoopContext>) {
-    // Otherwise controllers would repeat creates of the previous leader that the world does not show yet.
-    let revision = context.registry.applied_revision();
-    if context.world.wait_for(revision).await.is_err() {
-        return;
+type Controllers = Arc<[Box<dyn Controller>]>;
+
+/// The controllers that share a task and a thread.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Group {
+    /// The node lifecycle controller, with the heartbeats. Costly objects of tenants must not delay the detection of dead nodes.
+    NodeHealth,
+    Others,
+}
+
+impl Group {
+    fn of(controller: &dyn Controller) -> Self {
+        if controller.name() == NODE_LIFECYCLE {
+            Self::NodeHealth
+        } else {
+            Self::Others
+        }
     }
-    let controllers: Arc<[Box<dyn Controller>]> = context.controllers.controllers().into();
-    let observer = QueueObserver::new(&context.metrics, controllers.iter().map(|controller| controller.name()));
-    Driver {
-        context,
-        controllers,
-        queue: WorkQueue::default(),
-        observer,
-        running: JoinSet::new(),
-        reviewed: 0,
-        held: HeldWrites::default(),
-        held_for_webhooks: HeldWrites::default(),
-        spent: Duration::ZERO,
+
+    pub(super) fn thread(self) -> &'static LoopThread {
+        static NODE_HEALTH: LoopThread = LoopThread::new("node-health");
+        static OTHERS: LoopThread = LoopThread::new("controllers");
+        match self {
+            Self::NodeHealth => &NODE_HEALTH,
+            Self::Others => &OTHERS,
+        }
     }
-    .run()
-    .await;
+}
+
+/// Starts the task of each group.
+pub(super) fn start(context: &Arc<LoopContext>, loops: &mut JoinSet<()>) {
+    // A new observer resets the metrics of all queues, so no driver may run yet.
+    for driver in [Group::NodeHealth, Group::Others].map(|group| Driver::new(context.clone(), group)) {
+        driver.group.thread().spawn(loops, driver.run());
+    }
 }
 
 struct Driver {
+    group: Group,
     context: Arc<LoopContext>,
-    controllers: Arc<[Box<dyn Controller>]>,
+    controllers: Controllers,
     queue: WorkQueue,
     observer: QueueObserver,
     running: JoinSet<Finished>,
@@ -113,14 +128,40 @@ impl KeySearches {
 }
 
 impl Driver {
+    fn new(context: Arc<LoopContext>, group: Group) -> Self {
+        let mut controllers = context.controllers.controllers();
+        controllers.retain(|controller| Group::of(&**controller) == group);
+        let observer = QueueObserver::new(&context.metrics, controllers.iter().map(|controller| controller.name()));
+        Self {
+            group,
+            context,
+            controllers: controllers.into(),
+            queue: WorkQueue::default(),
+            observer,
+            running: JoinSet::new(),
+            reviewed: 0,
+            held: HeldWrites::default(),
+            held_for_webhooks: HeldWrites::default(),
+            spent: Duration::ZERO,
+        }
+    }
+
+    /// Runs until it is dropped.
     async fn run(mut self) {
+        // Otherwise controllers would repeat creates of the previous leader that the world does not show yet.
+        let revision = self.context.registry.applied_revision();
+        if self.context.world.wait_for(revision).await.is_err() {
+            return;
+        }
         // Subscribe before the full pass, so that no change is missed.
         let mut changes = self.context.world.subscribe();
         let mut revisions = self.context.world.revisions();
         let mut health = tokio::time::interval(NODE_HEALTH_PERIOD);
         health.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut authorities = self.context.authorities.subscribe();
-        self.context.publish_authorities();
+        if self.group == Group::Others {
+            self.context.publish_authorities();
+        }
         self.touch_everything();
         loop {
             self.queue.fire_timers(Instant::now());
@@ -142,23 +183,25 @@ impl Driver {
             tokio::select! {
                 biased;
                 Some(finished) = self.running.join_next() => self.finish(finished),
+                _ = health.tick(), if self.group == Group::NodeHealth => self.observe_heartbeats(),
+                Ok(()) = authorities.changed(), if self.group == Group::Others => {
+                    self.context.publish_authorities();
+                    self.touch_everything();
+                }
                 change = changes.recv() => {
-                    let Some(change) = change else { return };
-                    let waiting = (0..changes.len()).map_while(|_| changes.try_recv().ok());
-                    self.touch(once(change).chain(waiting));
+                    self.touch(change.into_iter().chain(changes.drain()));
+                    if changes.has_lagged() {
+                        changes = self.context.world.subscribe();
+                        self.touch_everything();
+                    }
                     self.queue.world_reached(self.context.world.revision(), Instant::now());
                 }
-                revision = revisions.changed() => {
+                revision = revisions.changed(), if self.queue.has_parked() => {
                     if revision.is_err() {
                         return;
                     }
                     let revision = *revisions.borrow_and_update();
                     self.queue.world_reached(revision, Instant::now());
-                }
-                _ = health.tick() => self.observe_heartbeats(),
-                Ok(()) = authorities.changed() => {
-                    self.context.publish_authorities();
-                    self.touch_everything();
                 }
                 () = tokio::time::sleep_until(next_timer) => {}
                 () = std::future::ready(()), if has_more || has_finished => {}
@@ -198,7 +241,9 @@ impl Driver {
     fn touch(&mut self, changes: impl Iterator<Item = Arc<Change>>) {
         let mut searches = vec![KeySearches::default(); self.controllers.len()];
         for change in changes {
-            self.context.observe_change(&change);
+            if self.group == Group::NodeHealth {
+                self.context.observe_change(&change);
+            }
             if change.is_only_pod_version() {
                 continue;
             }
@@ -297,7 +342,7 @@ impl Driver {
             let context = self.context.clone();
             let controllers = self.controllers.clone();
             self.running.spawn(async move {
-                let executed = execute(&context, &*controllers[item.controller], &item, outcome);
+                let executed = execute(&context, &controllers, &item, outcome);
                 let completion = span.run(executed).await;
                 Finished {
                     item,
@@ -392,10 +437,11 @@ fn all_keys(controller: &dyn Controller, world: &World) -> BTreeSet<ObjectKey> {
 
 async fn execute(
     context: &LoopContext,
-    controller: &dyn Controller,
+    controllers: &Controllers,
     item: &WorkItem,
     mut outcome: Outcome,
 ) -> Completion {
+    let controller = &controllers[item.controller];
     if let Some(TokenOrder { mut secret, claims }) = outcome.token_order.take() {
         let claims = TokenClaims::Stored(claims);
         match context.token_keys.sign(&claims).await {
@@ -408,7 +454,7 @@ async fn execute(
         outcome.writes.push(Write::Update(secret));
     }
     if let Some(refusal) = context.world.read(|world| unrecognized(world, &outcome.writes)) {
-        let revision = tell_refusal(context, controller, item, &refusal).await;
+        let revision = tell_refusal(context, controllers, item, refusal).await;
         return Completion::Refused { revision };
     }
     let permit = context.permit(controller.name());
@@ -430,14 +476,14 @@ async fn execute(
         Some(failure) => {
             let error = &failure.error;
             tracing::debug!(controller = controller.name(), key = %item.key, %error, "reconcile failed; retrying");
-            match &failure.refusal {
+            match failure.refusal {
                 None => Completion::Failed {
                     revision: written.revision,
                 },
                 Some(refusal) => Completion::Refused {
                     revision: written
                         .revision
-                        .max(tell_refusal(context, controller, item, refusal).await),
+                        .max(tell_refusal(context, controllers, item, refusal).await),
                 },
             }
         }
@@ -445,14 +491,21 @@ async fn execute(
 }
 
 /// Records an event about a refused write. Returns the revision of what was written, 0 if nothing was.
-async fn tell_refusal(context: &LoopContext, controller: &dyn Controller, item: &WorkItem, refusal: &Refusal) -> i64 {
+async fn tell_refusal(context: &LoopContext, controllers: &Controllers, item: &WorkItem, refusal: Refusal) -> i64 {
     let present = Context {
         now: context.now(),
         seed: context.seed(),
     };
-    let told = context
-        .world
-        .read(|world| catch_panic(|| controller.on_refusal(world, &item.key, refusal, &present)))
+    let controller = &controllers[item.controller];
+    let (world, all, refused) = (context.world.clone(), controllers.clone(), item.clone());
+    // It can cost as much as a reconcile.
+    let tell = move |world: &World| {
+        catch_panic(|| all[refused.controller].on_refusal(world, &refused.key, &refusal, &present))
+    };
+    let told = Group::of(&**controller)
+        .thread()
+        .compute(move || world.read(tell))
+        .await
         .unwrap_or_else(|error| {
             tracing::error!(controller = controller.name(), key = %item.key, %error, "report of a refusal panicked");
             Outcome::default()
@@ -500,7 +553,7 @@ mod tests {
     #[test]
     fn a_panic_for_one_key_stops_no_other_key() {
         let (world, metrics, mut queue) = (World::new(), LeaderMetrics::default(), WorkQueue::default());
-        let observer = QueueObserver::new(&metrics, once(Faulty.name()));
+        let observer = QueueObserver::new(&metrics, std::iter::once(Faulty.name()));
         let context = Context {
             now: Time { seconds: 0, nanos: 0 },
             seed: 0,

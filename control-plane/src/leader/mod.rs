@@ -46,7 +46,7 @@ use trireme_proto::{
 use trireme_store::kv::Leadership;
 
 pub(crate) use self::metrics::LeaderMetrics;
-use self::{events::EventRecorder, listening::Listening};
+use self::{controllers::Group, events::EventRecorder, listening::Listening};
 use crate::{
     aggregation::AggregatedServers,
     auth::Permit,
@@ -59,7 +59,6 @@ use crate::{
     threads::LoopThread,
 };
 
-static CONTROLLERS: LoopThread = LoopThread::new("controllers");
 static SCHEDULER: LoopThread = LoopThread::new("scheduler");
 
 /// Settings of the loops.
@@ -253,14 +252,16 @@ pub(crate) async fn run(
         if let (Some(present), Some(selection)) = (present, selection) {
             tracing::info!(term = present.term, "became leader; starting scheduler and controllers");
             let context = start(present, selection);
-            CONTROLLERS.spawn(&mut loops, controllers::run(context.clone()));
+            controllers::start(&context, &mut loops);
             loops.spawn(well_known::run(context.clone()));
             loops.spawn(default_roles::run(context.clone()));
             loops.spawn(establishing::run(context.clone()));
             loops.spawn(claims::run(context.clone()));
             loops.spawn(api_services::run(context.clone()));
             loops.spawn(aggregated_content::run(context.clone()));
-            CONTROLLERS.spawn(&mut loops, served_metrics::run(context.clone()));
+            Group::Others
+                .thread()
+                .spawn(&mut loops, served_metrics::run(context.clone()));
             SCHEDULER.spawn(&mut loops, scheduler::run(context));
         }
         tokio::select! {

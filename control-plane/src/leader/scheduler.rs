@@ -5,12 +5,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::{sync::mpsc::UnboundedReceiver, time::Instant};
+use tokio::time::Instant;
 use trireme_logic::{
     controller::Outcome,
     facts::scheduling::SCHEDULER_NAME,
     scheduler::{Options, Scheduler},
-    world::Change,
 };
 
 use super::{
@@ -19,7 +18,9 @@ use super::{
     millis,
     writes::carry_out_all,
 };
-use crate::{environment::clock, limits::SCHEDULING_PASS_PODS, trace::TimedSpan};
+use crate::{
+    environment::clock, limits::SCHEDULING_PASS_PODS, registry::change_queue::ChangeReceiver, trace::TimedSpan,
+};
 
 /// Pause after a pass of which a write failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -35,7 +36,11 @@ pub(super) async fn run(context: Arc<LoopContext>) {
     let mut scheduler = Scheduler::with_clock(clock);
     let mut observer = SchedulingObserver::new(&context.metrics, start);
     loop {
-        while let Ok(change) = changes.try_recv() {
+        if changes.has_lagged() {
+            (changes, scheduler) = (context.world.subscribe(), Scheduler::with_clock(clock));
+            observer = SchedulingObserver::new(&context.metrics, Instant::now());
+        }
+        for change in changes.drain() {
             scheduler.observe(&change);
             observer.observe(&change);
         }
@@ -58,12 +63,9 @@ pub(super) async fn run(context: Arc<LoopContext>) {
                     }
                 };
                 tokio::select! {
-                    change = changes.recv() => match change {
-                        Some(change) => {
-                            scheduler.observe(&change);
-                            observer.observe(&change);
-                        }
-                        None => return,
+                    change = changes.recv() => if let Some(change) = change {
+                        scheduler.observe(&change);
+                        observer.observe(&change);
                     },
                     () = due => {}
                 }
@@ -77,7 +79,7 @@ async fn run_pass(
     context: &LoopContext,
     scheduler: &mut Scheduler,
     observer: &mut SchedulingObserver<'_>,
-    changes: &mut UnboundedReceiver<Arc<Change>>,
+    changes: &mut ChangeReceiver,
     now_ms: u64,
 ) -> Option<()> {
     let began = Instant::now();

@@ -181,6 +181,11 @@ impl WorkQueue {
         self.timers.first().map(|(at, _)| *at)
     }
 
+    /// Returns true if a key waits for a revision.
+    pub(super) fn has_parked(&self) -> bool {
+        !self.parked.is_empty()
+    }
+
     /// Returns the number of keys in flight.
     pub(super) fn in_flight(&self) -> usize {
         self.in_flight.len()

@@ -36,22 +36,23 @@ impl NetworkFeed {
         if revisions.wait_for(|revision| *revision > 0).await.is_err() {
             return;
         }
-        let mut is_first = true;
+        let mut needs_all = true;
         loop {
             // Every change up to the published revision is in the channel already.
             let revision = *revisions.borrow_and_update();
-            let mut batch = Vec::new();
-            while let Ok(change) = changes.try_recv() {
-                batch.push(change);
+            if changes.has_lagged() {
+                (changes, needs_all) = (world.subscribe(), true);
             }
+            let batch: Vec<_> = changes.drain().collect();
             let update = world.read(|world| {
                 let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
-                if std::mem::take(&mut is_first) {
+                if std::mem::take(&mut needs_all) {
                     state.prepare_all(world)
                 } else {
                     state.prepare(batch.iter().map(Arc::as_ref), world)
                 }
             });
+            drop(batch);
             let position = {
                 let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
                 state.apply(update, revision);

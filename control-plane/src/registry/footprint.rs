@@ -20,17 +20,20 @@ pub(super) const EVENTS: &str = "(events)";
 
 /// Estimated memory of the stored objects by namespace, in bytes. Cluster-scoped objects have the empty namespace.
 #[derive(Debug, Default)]
-pub(super) struct Footprints(BTreeMap<String, usize>);
+pub(super) struct Footprints {
+    by_namespace: BTreeMap<String, usize>,
+    pub(super) total_bytes: usize,
+}
 
 impl Footprints {
     /// Returns the footprint of a namespace.
     pub(super) fn of(&self, namespace: &str) -> usize {
-        self.0.get(namespace).copied().unwrap_or_default()
+        self.by_namespace.get(namespace).copied().unwrap_or_default()
     }
 
     /// Returns the namespace with the largest footprint.
     pub(super) fn largest(&self) -> Option<(String, usize)> {
-        let (namespace, bytes) = self.0.iter().max_by_key(|(_, bytes)| **bytes)?;
+        let (namespace, bytes) = self.by_namespace.iter().max_by_key(|(_, bytes)| **bytes)?;
         Some((namespace.clone(), *bytes))
     }
 
@@ -39,24 +42,26 @@ impl Footprints {
         self.replace(&object.key, None, Some(object));
     }
 
-    /// Counts a change of a stored object.
-    pub(super) fn note(&mut self, event: &Event) {
+    /// Counts a change of a stored object. Returns the footprint of its old version.
+    pub(super) fn note(&mut self, event: &Event) -> usize {
         let new = matches!(event.kind, EventKind::Put).then_some(&event.kv);
-        self.replace(&event.kv.key, event.prev_kv.as_ref(), new);
+        self.replace(&event.kv.key, event.prev_kv.as_ref(), new)
     }
 
     /// Uses only key and values, so that an object subtracts what it has added, even if its definition changes meanwhile.
-    fn replace(&mut self, key: &[u8], old: Option<&KeyValue>, new: Option<&KeyValue>) {
-        let Ok(key) = std::str::from_utf8(key) else { return };
-        let Some(namespace) = namespace_in(key) else { return };
+    fn replace(&mut self, key: &[u8], old: Option<&KeyValue>, new: Option<&KeyValue>) -> usize {
+        let Ok(key) = std::str::from_utf8(key) else { return 0 };
+        let Some(namespace) = namespace_in(key) else { return 0 };
         let ops = kinds::parse_storage_key(key).map(|(ops, _)| ops);
         let namespace = ops.map_or(namespace, |ops| counted_in(ops.info(), namespace));
         let schema = schema_of(ops);
         let [old, new] = [old, new].map(|version| version.map_or(0, |kv| estimate(schema, &kv.value)));
         match (self.of(namespace) + new).saturating_sub(old) {
-            0 => self.0.remove(namespace),
-            bytes => self.0.insert(namespace.to_owned(), bytes),
+            0 => self.by_namespace.remove(namespace),
+            bytes => self.by_namespace.insert(namespace.to_owned(), bytes),
         };
+        self.total_bytes = (self.total_bytes + new).saturating_sub(old);
+        old
     }
 }
 

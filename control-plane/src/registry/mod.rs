@@ -10,6 +10,7 @@ mod apply;
 mod bind;
 mod bootstrap;
 mod change;
+pub(crate) mod change_queue;
 mod charge;
 mod claims;
 mod cluster_settings;

@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock},
 };
 
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, watch};
 use trireme_logic::{
     facts::{configuration::ConfigurationKind, pods, storage},
     kind::{Kind, KindInfo},
@@ -37,8 +37,12 @@ use trireme_store::kv::{
 use crate::{
     auth::Authorizer,
     environment::Environment,
-    limits::{FINDER_WAIT, WORLD_RETRY_PAUSE},
-    registry::{Finder, Found, RecentChanges, Selection, Stored, footprint::Footprints},
+    limits::{CHANGE_QUEUE_BYTES, FINDER_WAIT, WORLD_RETRY_PAUSE},
+    registry::{
+        Finder, Found, RecentChanges, Selection, Stored,
+        change_queue::{self, ChangeReceiver, ChangeSender},
+        footprint::Footprints,
+    },
     status::ApiError,
     threads::SnapshotLock,
 };
@@ -47,7 +51,7 @@ use crate::{
 pub(crate) struct WorldCache {
     world: SnapshotLock<World>,
     revision: watch::Sender<Revision>,
-    subscribers: Mutex<Vec<mpsc::UnboundedSender<Arc<Change>>>>,
+    subscribers: Mutex<Vec<ChangeSender>>,
     node_wakeups: Mutex<BTreeMap<String, Arc<Notify>>>,
     authorizer: Arc<Authorizer>,
     recent: OnceLock<Arc<RecentChanges>>,
@@ -130,9 +134,9 @@ impl WorldCache {
             .ok()
     }
 
-    /// Returns a receiver for all later changes. It must be drained quickly, because its queue has no limit.
-    pub(crate) fn subscribe(&self) -> mpsc::UnboundedReceiver<Arc<Change>> {
-        let (sender, receiver) = mpsc::unbounded_channel();
+    /// Returns a receiver for all later changes.
+    pub(crate) fn subscribe(&self) -> ChangeReceiver {
+        let (sender, receiver) = change_queue::channel();
         self.subscribers
             .lock()
             .expect("no code panics while it holds the subscribers")
@@ -194,9 +198,7 @@ impl WorldCache {
             .await?;
         loop {
             let batch = watcher.next().await?;
-            for event in &batch.events {
-                self.footprints().note(event);
-            }
+            let replaced_bytes = batch.events.iter().map(|event| self.footprints().note(event)).sum();
             let mut changes = Vec::with_capacity(batch.events.len());
             let (before, after) = self.world.write(|world| {
                 let before = world.kinds().clone();
@@ -216,7 +218,7 @@ impl WorldCache {
             if !Arc::ptr_eq(&before, &after) {
                 changes.extend(self.find_old_objects(kv, &before, &after, batch.progress).await?);
             }
-            self.publish(&changes, batch.progress);
+            self.publish(&changes, replaced_bytes, batch.progress);
         }
     }
 
@@ -267,10 +269,10 @@ impl WorldCache {
             world.forget_late_pods();
             world.advance(revision);
         });
-        self.publish(&changes, revision);
+        self.publish(&changes, 0, revision);
     }
 
-    fn publish(&self, changes: &[Arc<Change>], revision: Revision) {
+    fn publish(&self, changes: &[Arc<Change>], replaced_bytes: usize, revision: Revision) {
         let defines_kinds = |change: &Arc<Change>| {
             change.of::<CustomResourceDefinition>().is_some() || change.of::<ApiService>().is_some()
         };
@@ -283,12 +285,12 @@ impl WorldCache {
             if let Some(recent) = self.recent.get() {
                 recent.note(changes);
             }
+            let max_bytes = CHANGE_QUEUE_BYTES + self.footprints().total_bytes / 2;
             let mut subscribers = self
                 .subscribers
                 .lock()
                 .expect("no code panics while it holds the subscribers");
-            subscribers.retain(|subscriber| changes.iter().all(|change| subscriber.send(change.clone()).is_ok()));
-            subscribers.retain(|subscriber| !subscriber.is_closed());
+            subscribers.retain(|subscriber| subscriber.send(changes, replaced_bytes, max_bytes));
         }
         self.revision.send_if_modified(|present| {
             let advanced = revision > *present;

@@ -62,7 +62,11 @@ impl Controller for JobController {
 
     fn all_keys(&self, world: &World) -> BTreeSet<ObjectKey> {
         let unfinished = world.list::<Job>("").filter(|job| !jobs::is_finished(job));
-        let left_over = world.list::<Pod>("").filter(|pod| claim::is_left_over(world, pod));
+        // The search for an adopter can be costly, so the pod's reconcile does it.
+        let is_orphan = |pod: &Pod| jobs::is_tracked(pod) && owners::controller_of(metadata_of(pod)).is_none();
+        let left_over = world
+            .list::<Pod>("")
+            .filter(|pod| is_orphan(pod) || claim::is_left_over(world, pod));
         unfinished
             .map(owners::key_of)
             .chain(left_over.map(key_of_pod))

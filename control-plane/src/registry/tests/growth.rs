@@ -227,3 +227,23 @@ async fn a_status_that_is_too_large_loses_the_ends_of_its_messages_or_is_refused
     let outcome = registry.update_pod_status(&permit, &key, &uid, &padded, false).await;
     assert_eq!(reason(outcome), Reason::RequestEntityTooLarge);
 }
+
+#[tokio::test]
+async fn only_a_loop_that_is_far_behind_loses_changes() {
+    const VALUE_BYTES: usize = 1_000_000;
+    let (harness, world) = (Harness::new().await, WorldCache::new());
+    let (stalled, mut attentive) = (world.subscribe(), world.subscribe());
+    let following = tokio::spawn(world.clone().follow(harness.kv.clone()));
+    let mut large = mk_config_map("large");
+    harness.create(large.clone()).await.expect("created");
+    large.data.insert("value".into(), "x".repeat(VALUE_BYTES));
+    for step in 0..limits::CHANGE_QUEUE_BYTES / VALUE_BYTES + 5 {
+        large.data.insert("step".into(), step.to_string());
+        let next = Decoded::internal(Box::new(large.clone()));
+        harness.registry.update(&system(), next, false).await.expect("updated");
+        world.wait_for(harness.revision()).await.expect("it follows");
+        assert!(attentive.drain().count() > 0);
+    }
+    assert_eq!((stalled.has_lagged(), attentive.has_lagged()), (true, false));
+    following.abort();
+}
