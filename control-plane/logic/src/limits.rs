@@ -283,6 +283,8 @@ pub const EVENTS_PER_RECONCILE: usize = 10;
 pub const POOL_ADDRESSES_SEARCHED: usize = 4096;
 /// Maximum number of addresses that a node reports. Every other node looks for a route to each.
 pub const ADDRESSES_PER_NODE: usize = 64;
+/// Maximum number of those of one type that a load balancer uses. They count towards the limit of its namespace in each kernel.
+pub const LOAD_BALANCER_ADDRESSES_PER_NODE: usize = 8;
 /// Maximum number of ports of its own programs that a node reports.
 pub const HOST_PORTS_PER_NODE: usize = 64;
 /// Maximum number of names of extended resources that are recorded as reported by a node's agent.
@@ -388,6 +390,10 @@ pub const NETWORK_POLICY_ITEMS: usize = 200_000;
 pub const NETWORK_POLICY_SELECTORS_BYTES: usize = 1 << 20;
 /// Smallest size in bytes that is counted for one peer.
 pub const PEER_MIN_BYTES: usize = 256;
+/// Smallest size in bytes that is counted for each label and expression of a peer.
+pub const PEER_TERM_BYTES: usize = 80;
+/// Maximum number of a pod's named ports that rules for egress can name. Each can take an entry in the kernel of every node.
+pub const PEER_NAMED_PORTS: usize = 128;
 /// Removed items of the network state that are remembered for agents which are behind. Items are a few hundred bytes.
 pub const NETWORK_REMOVALS_KEPT: usize = 10_000;
 /// Maximum number of reasons in the explanation of a pod that fits on no node. Further ones are counted.

@@ -166,7 +166,7 @@ impl PodFilter {
     fn tell_incomplete(&self, policy: &str) {
         let message = format!(
             "a rule of the network policy {policy} allows nothing on this node: the policies of its namespace need more than {} \
-             rules or {} sets of the kernel, or have too large pod selectors; name fewer peers, ports or labels",
+             rules or {} sets of the kernel, select too many peers, or have too large pod selectors; name fewer peers, ports or labels",
             limits::POLICY_RULES_PER_NAMESPACE_MAX,
             limits::POLICY_SETS_PER_NAMESPACE_MAX
         );

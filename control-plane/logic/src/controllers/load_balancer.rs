@@ -25,7 +25,7 @@ use crate::{
     controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
     facts::{endpoint_slices::SERVICE_NAME, owners, pods},
     kind::metadata_of,
-    limits::EVENTS_PER_RECONCILE,
+    limits::{EVENTS_PER_RECONCILE, LOAD_BALANCER_ADDRESSES_PER_NODE},
     network::{
         claims::{Claim, claims_of},
         load_balancing::{
@@ -443,7 +443,10 @@ fn addresses(node: &Node) -> (Vec<String>, Vec<String>) {
         let all = node.status.iter().flat_map(|status| &status.addresses);
         // A node can report any text, and one invalid address gets a service's whole status refused.
         let found = all.filter(|address| address.r#type == wanted && names::ip_address(&address.address).is_empty());
-        found.map(|address| address.address.clone()).collect()
+        found
+            .take(LOAD_BALANCER_ADDRESSES_PER_NODE)
+            .map(|address| address.address.clone())
+            .collect()
     };
     (of_type("ExternalIP"), of_type("InternalIP"))
 }
@@ -810,11 +813,16 @@ mod tests {
     }
 
     #[test]
-    fn invalid_addresses_of_nodes_are_left_out() {
-        let reported = ["junk", "10.0.0.1"].map(|address| json!({"type": "InternalIP", "address": address}));
+    fn invalid_and_surplus_addresses_of_nodes_are_left_out() {
+        let reported = ["junk", "10.0.0.1"]
+            .repeat(LOAD_BALANCER_ADDRESSES_PER_NODE + 1)
+            .into_iter();
+        let reported: Value = reported
+            .map(|address| json!({"type": "InternalIP", "address": address}))
+            .collect();
         let node: Node = decode_value(&json!({"status": {"addresses": reported}}))
             .expect("a node")
             .value;
-        assert_eq!(addresses(&node).1, ["10.0.0.1"]);
+        assert_eq!(addresses(&node).1, ["10.0.0.1"; LOAD_BALANCER_ADDRESSES_PER_NODE]);
     }
 }

@@ -37,7 +37,7 @@ use crate::{
         pods,
     },
     kind::metadata_of,
-    limits::{TARGET_PORT_BYTES, TARGETS_MAX_BYTES},
+    limits::{PEER_NAMED_PORTS, TARGET_PORT_BYTES, TARGETS_MAX_BYTES},
     node_registration::{answers_dns, host_ports},
     object::ObjectKey,
     validation::int_or_string,
@@ -452,7 +452,7 @@ fn policy_port(item: &NetworkPolicyPort) -> trireme_proto::v1::NetworkPolicyPort
 }
 
 /// A pod that is in a peer set and has an address. Pods of the host's network count as their node, not as peers.
-fn pod(world: &World, sets: &PeerSets, pod: &Pod) -> Option<NetworkPod> {
+pub(super) fn pod(world: &World, sets: &PeerSets, pod: &Pod) -> Option<NetworkPod> {
     let addresses: Vec<String> = pods::addresses(pod).into_iter().map(str::to_owned).collect();
     if addresses.is_empty() || pods::is_finished(pod) || pods::spec(pod).host_network {
         return None;
@@ -471,6 +471,7 @@ fn pod(world: &World, sets: &PeerSets, pod: &Pod) -> Option<NetworkPod> {
         peer_sets: peer_sets.into_iter().collect(),
         ports: ports
             .filter(named)
+            .take(PEER_NAMED_PORTS)
             .map(|item| NetworkPodPort {
                 name: item.name.clone(),
                 protocol: protocol(&item.protocol),

@@ -16,15 +16,15 @@ use trireme_proto::api::{
 use crate::{
     facts::selectors,
     kind::metadata_of,
-    limits::{CLUSTER_PEERS_BYTES, NAMESPACE_PEERS_BYTES, PEER_MIN_BYTES, REPEATED_PEERS_BYTES},
+    limits::{CLUSTER_PEERS_BYTES, NAMESPACE_PEERS_BYTES, PEER_MIN_BYTES, PEER_TERM_BYTES, REPEATED_PEERS_BYTES},
     object::ObjectKey,
     validation::int_or_string,
     world::World,
 };
 
-/// All peer sets in use, by number.
+/// All peer sets in use, by the namespace of their pods and by number. The empty name has those with a namespace selector.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct PeerSets(BTreeMap<u64, PeerSelector>);
+pub(crate) struct PeerSets(BTreeMap<String, BTreeMap<u64, PeerSelector>>);
 
 /// Selects pods across namespaces.
 #[derive(Clone, Debug, PartialEq)]
@@ -92,11 +92,20 @@ fn names_port_of_any_pod(rule: &NetworkPolicyEgressRule) -> bool {
     is_unselected && rule.ports.iter().any(|item| int_or_string(item.port.as_ref()).is_err())
 }
 
+/// Returns the size that counts towards the limits of a namespace. It stands for the time of a comparison with one pod.
+fn counted_bytes(peer: &NetworkPolicyPeer) -> usize {
+    let selectors = peer.pod_selector.iter().chain(&peer.namespace_selector);
+    let terms: usize = selectors
+        .map(|selector| selector.match_labels.len() + selector.match_expressions.len())
+        .sum();
+    peer.encoded_len().max(terms * PEER_TERM_BYTES).max(PEER_MIN_BYTES)
+}
+
 impl PeerSets {
     /// The sets that the policies of the world use. A set beyond the limits of its namespace is left out, so it allows nothing.
     #[must_use]
     pub(crate) fn of(world: &World) -> Self {
-        let mut sets = BTreeMap::new();
+        let mut sets = Self::default();
         let mut used: BTreeMap<&str, (usize, usize, usize)> = BTreeMap::new();
         for policy in world.list::<NetworkPolicy>("") {
             let Some(spec) = &policy.spec else { continue };
@@ -105,7 +114,7 @@ impl PeerSets {
             let namespace = metadata_of(policy).namespace.as_str();
             let (own_bytes, cluster_bytes, all_bytes) = used.entry(namespace).or_default();
             for peer in incoming.chain(outgoing).filter(|peer| peer.ip_block.is_none()) {
-                let peer_bytes = peer.encoded_len().max(PEER_MIN_BYTES);
+                let peer_bytes = counted_bytes(peer);
                 *all_bytes += peer_bytes;
                 if *all_bytes > REPEATED_PEERS_BYTES {
                     break;
@@ -118,7 +127,7 @@ impl PeerSets {
                 let with_peer_bytes = *used_bytes + peer_bytes;
                 if with_peer_bytes <= most_bytes
                     && let Some(selector) = PeerSelector::of(peer, namespace)
-                    && sets.insert(selector.number(), selector).is_none()
+                    && sets.insert(selector)
                 {
                     *used_bytes = with_peer_bytes;
                 }
@@ -129,10 +138,36 @@ impl PeerSets {
                     namespaces: Namespaces::Matching(LabelSelector::default()),
                     pods: LabelSelector::default(),
                 };
-                sets.insert(all.number(), all);
+                sets.insert(all);
             }
         }
-        Self(sets)
+        sets
+    }
+
+    /// Adds a set. Returns true if it is new.
+    fn insert(&mut self, selector: PeerSelector) -> bool {
+        let scope = match &selector.namespaces {
+            Namespaces::One(name) => name.clone(),
+            Namespaces::Matching(_) => String::new(),
+        };
+        self.0
+            .entry(scope)
+            .or_default()
+            .insert(selector.number(), selector)
+            .is_none()
+    }
+
+    /// Returns the sets that `other` does not have.
+    pub(crate) fn without(&self, other: &Self) -> Self {
+        let (mut rest, known) = (Self::default(), other.numbers());
+        for (_, selector) in self.0.values().flatten().filter(|(number, _)| !known.contains(number)) {
+            rest.insert(selector.clone());
+        }
+        rest
+    }
+
+    pub(crate) fn numbers(&self) -> BTreeSet<u64> {
+        self.0.values().flat_map(BTreeMap::keys).copied().collect()
     }
 
     /// True if there is none, so that agents need no pods.
@@ -144,15 +179,18 @@ impl PeerSets {
     /// True if a set depends on the labels of namespaces.
     #[must_use]
     pub(crate) fn use_namespace_labels(&self) -> bool {
-        let uses = |selector: &PeerSelector| matches!(selector.namespaces, Namespaces::Matching(_));
-        self.0.values().any(uses)
+        self.0.contains_key("")
     }
 
     /// Numbers of the sets that a pod is in.
     #[must_use]
     pub(crate) fn containing(&self, world: &World, pod: &Pod) -> BTreeSet<u64> {
         let namespace = world.get::<Namespace>(&ObjectKey::new("", metadata_of(pod).namespace.as_str()));
-        let sets = self.0.iter().filter(|(_, selector)| selector.selects(namespace, pod));
+        let scopes = ["", metadata_of(pod).namespace.as_str()].into_iter();
+        let sets = scopes
+            .filter_map(|scope| self.0.get(scope))
+            .flatten()
+            .filter(|(_, selector)| selector.selects(namespace, pod));
         sets.map(|(number, _)| *number).collect()
     }
 }
@@ -177,7 +215,23 @@ mod tests {
                 json!({"metadata": {"namespace": namespace, "name": "many"}, "spec": {"ingress": [{"from": peers}]}});
             let policy: NetworkPolicy = serde_json::from_value(policy).unwrap();
             world.apply(Mutation::Put(Arc::new(policy)), world.revision() + 1);
-            assert_eq!(PeerSets::of(&world).0.len(), sets);
+            assert_eq!(PeerSets::of(&world).numbers().len(), sets);
+        }
+    }
+
+    #[test]
+    fn the_terms_of_peers_are_limited() {
+        let most = CLUSTER_PEERS_BYTES / PEER_TERM_BYTES;
+        for count in [most, most + 1] {
+            let terms = vec![json!({"key": "a", "operator": "Exists"}); count];
+            let rule = json!({"from": [{"namespaceSelector": {"matchExpressions": terms}}]});
+            let policy = json!({"metadata": {"namespace": "a", "name": "long"}, "spec": {"ingress": [rule]}});
+            let mut world = World::new();
+            world.apply(
+                Mutation::Put(Arc::new(serde_json::from_value::<NetworkPolicy>(policy).unwrap())),
+                1,
+            );
+            assert_eq!(PeerSets::of(&world).is_empty(), count > most);
         }
     }
 }

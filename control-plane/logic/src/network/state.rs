@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use prost::Message;
 use trireme_proto::{
-    api::networking::v1::NetworkPolicy,
+    api::{core::v1::Pod, networking::v1::NetworkPolicy},
     v1::{NetworkEntry, network_entry::Value},
 };
 
@@ -20,6 +20,7 @@ use super::{
     settings::NetworkSettings,
 };
 use crate::{
+    facts::owners::key_of,
     limits,
     world::{Change, World},
 };
@@ -107,13 +108,27 @@ impl NetworkState {
         let policies = policies_changed.then(|| (PeerSets::of(world), Omissions::of(world)));
         if let Some((sets, omissions)) = &policies {
             keys.extend(self.omissions.differing(omissions).cloned().map(ItemKey::Policy));
-            if *sets != self.sets {
-                let known = self.items.keys().map(Arc::as_ref).cloned();
-                let all = items::all_keys(world, sets).into_iter().chain(known);
-                keys.extend(all.filter(|key| matches!(key, ItemKey::Pod(_))));
+            keys.extend(self.members_of(&self.sets.without(sets).numbers()));
+            let added = sets.without(&self.sets);
+            if !added.is_empty() {
+                let members = world
+                    .list::<Pod>("")
+                    .filter(|pod| items::pod(world, &added, pod).is_some());
+                keys.extend(members.map(|pod| ItemKey::Pod(key_of(pod))));
             }
         }
         self.update_of(world, keys, policies)
+    }
+
+    /// Returns the pods whose entries name one of these peer sets. The world cannot tell, because it can be ahead of the changes.
+    fn members_of(&self, sets: &BTreeSet<u64>) -> Vec<ItemKey> {
+        let is_member = |item: &Item| match NetworkEntry::decode(item.entry.clone()).map(|entry| entry.value) {
+            Ok(Some(Value::Pod(pod))) => pod.peer_sets.iter().any(|number| sets.contains(number)),
+            _ => false,
+        };
+        let items = self.items.iter().take_while(|_| !sets.is_empty());
+        let members = items.filter(|(key, item)| matches!(***key, ItemKey::Pod(_)) && is_member(item));
+        members.map(|(key, _)| ItemKey::clone(key)).collect()
     }
 
     /// Returns the changes for an agent that has everything up to change number `position`; `None` for one that has nothing.

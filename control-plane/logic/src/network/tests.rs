@@ -363,3 +363,24 @@ fn policies_beyond_the_limits_of_their_namespace_isolate_and_allow_nothing() {
         assert_eq!(seen, [expected, whole]);
     }
 }
+
+#[test]
+fn changed_peers_reach_their_pods_although_the_world_is_ahead() {
+    use crate::limits::PEER_NAMED_PORTS;
+    let (mut cluster, mut agent) = (Cluster::default(), Agent::default());
+    let ports = (0..=PEER_NAMED_PORTS).map(|number| json!({"name": format!("p{number}"), "containerPort": 80}));
+    let meta = json!({"namespace": "shop", "name": "web"});
+    let spec = json!({"containers": [{"name": "a", "ports": ports.collect::<Json>()}]});
+    let status = json!({"podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}]});
+    cluster.put::<Pod>(&json!({"metadata": meta, "spec": spec, "status": status}));
+    cluster.put::<NetworkPolicy>(&json!({"metadata": meta, "spec": {"ingress": [{"from": [{"podSelector": {}}]}]}}));
+    agent.follow(&cluster);
+    assert_eq!(agent.pod("pod/shop/web").unwrap().ports.len(), PEER_NAMED_PORTS);
+    let key = ObjectKey::new("shop", "web");
+    cluster
+        .world
+        .apply(Mutation::Remove { info: &Pod::INFO, key }, cluster.revision);
+    cluster.remove::<NetworkPolicy>("shop", "web");
+    agent.follow(&cluster);
+    assert_eq!(agent.pod("pod/shop/web"), None);
+}
