@@ -168,6 +168,35 @@ async fn a_pod_outlasts_a_containerd_that_hangs_and_ends_though_its_shim_hangs()
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_container_that_the_runtime_has_forgotten_does_not_run_twice() {
+    on_containerd(|cluster, config| async move {
+        let agent = Agent::start(&config);
+        cluster.put_pod(&pod("lost", "Always", &[]));
+        let (id, _) = started_at(&reported(&cluster, "uid-lost", is_ready).await);
+        let id = id.trim_start_matches("containerd://");
+        let processes = groups(id)[0].join("cgroup.procs");
+        let is_running = || std::fs::read(&processes).is_ok_and(|ids| !ids.is_empty());
+        agent.stop().await;
+        std::fs::remove_dir_all(Path::new("/run/containerd/runc/k8s.io").join(id)).unwrap();
+        for process in runtime_processes(&config) {
+            let _ = kill(Pid::from_raw(process), Signal::SIGKILL);
+        }
+        eventually("the runtime has ended", || async {
+            runtime_processes(&config).is_empty().then_some(())
+        })
+        .await;
+        assert!(is_running());
+
+        let agent = Agent::start(&config);
+        let is_replaced = |status: &PodStatus| is_ready(status) && main_container(status).restart_count > 0;
+        reported(&cluster, "uid-lost", is_replaced).await;
+        assert!(!is_running());
+        agent.stop().await;
+    })
+    .await;
+}
+
 /// Gives the first container this request and limit of memory.
 fn with_memory(pod: Pod, memory: &str) -> Pod {
     with_resources(pod, ("memory", memory), Some(("memory", memory)))

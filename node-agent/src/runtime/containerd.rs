@@ -402,6 +402,7 @@ impl Containerd {
             self.record(pid.cast_signed())?;
         }
         let inventory = self.await_service(&mut child).await?;
+        leftovers::kill_forgotten(&agent_group(&self.config.node), &inventory);
         leftovers.remove_unused(&inventory, &socket);
         // The parent must wait for the child to avoid a zombie.
         tokio::spawn(async move { child.wait().await });

@@ -16,6 +16,8 @@ use tokio::time::Instant;
 
 /// Period for looking whether a killed process is gone.
 const POLL_PERIOD: Duration = Duration::from_millis(100);
+/// Levels of control groups: agent, all pods, class, pod, container.
+const CONTAINER_GROUP_DEPTH: usize = 5;
 const SHIM_PREFIX: &str = "containerd-shim";
 
 /// Shims and network namespaces of a containerd that has ended. One that was killed while it started or ended a pod never removes some
@@ -67,6 +69,35 @@ impl Leftovers {
                     Ok(()) => tracing::info!(%path, "removed an unused network namespace"),
                     Err(error) => tracing::warn!(%path, %error, "cannot remove an unused network namespace"),
                 }
+            }
+        }
+    }
+}
+
+/// Kills the containers and sandboxes below `group` that still run although containerd lists them as ended. It does so after the
+/// loss of its state or of runc's. They would run beside their replacements.
+pub(super) fn kill_forgotten(group: &str, inventory: &Inventory) {
+    let containers = inventory
+        .containers
+        .iter()
+        .filter(|info| info.state == ContainerState::Exited);
+    let sandboxes = inventory
+        .sandboxes
+        .iter()
+        .filter(|info| info.state != SandboxState::Ready);
+    let ended: BTreeSet<&String> = containers
+        .map(|info| &info.id)
+        .chain(sandboxes.map(|info| &info.id))
+        .collect();
+    let (hierarchies, mut groups) = (Hierarchies::of_machine(), vec![PathBuf::from(group)]);
+    while let Some(parent) = groups.pop() {
+        for name in hierarchies.children(&parent) {
+            let group = parent.join(&name);
+            if ended.contains(&name) {
+                tracing::warn!(id = name, "killing a container that containerd lists as ended");
+                hierarchies.remove(&group);
+            } else if group.components().count() < CONTAINER_GROUP_DEPTH {
+                groups.push(group);
             }
         }
     }
