@@ -21,6 +21,8 @@ pub struct Credentials {
     is_valid: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
     /// Time at which `is_valid` was set, and was true.
     checked_at: Option<Instant>,
+    /// True if `is_valid` depends on roles, which can be in any namespace.
+    pub(crate) is_impersonated: bool,
 }
 
 impl Credentials {
@@ -44,6 +46,7 @@ impl Credentials {
             expires_at,
             is_valid: Some(Arc::new(both)),
             checked_at: Some(Instant::now()),
+            is_impersonated: self.is_impersonated,
         }
     }
 
@@ -106,6 +109,7 @@ pub(super) async fn permission_lost(
     now: i64,
 ) -> ApiError {
     let credentials = identity.credentials().clone();
+    let namespace = namespace.filter(|_| !credentials.is_impersonated);
     // The permissions of a node follow its pods.
     let must_be_checked = credentials.is_valid.is_some() || identity.role() == Role::Node;
     let loss = async {

@@ -135,7 +135,8 @@ pub(super) async fn identify(
     };
     require_impersonation(&identity, &wanted)?;
     tracing::debug!(user = identity.user(), acts_as = wanted.user.username, "impersonation");
-    let (other, credentials) = (identity.acting_as(wanted.user.clone()), identity.credentials().clone());
+    let (other, mut credentials) = (identity.acting_as(wanted.user.clone()), identity.credentials().clone());
+    credentials.is_impersonated = true;
     // A long request also ends when the caller may no longer act as the user.
     let identity =
         other.proven_by(credentials.provided_that(move || require_impersonation(&identity, &wanted).is_ok()));

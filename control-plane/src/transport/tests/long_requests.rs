@@ -154,8 +154,20 @@ async fn a_surplus_command_is_refused_before_it_runs() {
 #[tokio::test]
 async fn a_watch_as_another_user_ends_with_the_permission_to_impersonate() {
     let server = cluster().await;
-    let line = format!("{WATCH} Impersonate-User: system:serviceaccount:shop:robot");
-    let watch = Caller::person("ann").send(&server, &line, &json!({})).await;
+    let binding = json!({
+        "metadata": {"name": "robot"},
+        "roleRef": {"kind": "ClusterRole", "name": "edit"},
+        "subjects": [{"kind": "ServiceAccount", "namespace": "shop", "name": "robot"}],
+    });
+    as_admin(
+        &server,
+        &format!("POST {}", BINDINGS.replace("shop", "default")),
+        &binding,
+    )
+    .await;
+    // The revoked role is in another namespace than the watch.
+    let line = "GET /api/v1/namespaces/default/pods?watch=1 Impersonate-User: system:serviceaccount:shop:robot";
+    let watch = Caller::person("ann").send(&server, line, &json!({})).await;
     assert_eq!(watch.status(), 200);
     unbind_ann(&server).await;
     let ended = timeout(PATIENCE, watch.into_body().collect()).await;
