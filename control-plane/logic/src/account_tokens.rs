@@ -17,7 +17,7 @@ use trireme_proto::api::{
 
 use self::stored::StoredTokenClaims;
 use crate::{
-    kind::{Kind, KindInfo},
+    kind::{Kind, KindInfo, metadata_of},
     limits::POD_TOKEN_SECONDS,
     object::ObjectKey,
     world::World,
@@ -327,10 +327,10 @@ fn required<'a, K: Kind>(world: &'a World, key: &ObjectKey) -> Result<&'a K, Iss
 }
 
 fn reference<K: Kind>(object: &K) -> Reference {
-    let meta = object.metadata().cloned().unwrap_or_default();
+    let meta = metadata_of(object);
     Reference {
-        name: meta.name,
-        uid: meta.uid,
+        name: meta.name.clone(),
+        uid: meta.uid.clone(),
     }
 }
 

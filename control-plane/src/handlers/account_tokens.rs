@@ -28,7 +28,7 @@ use crate::{
     admission::{Decoded, Validation},
     auth::{ActiveAuthenticators, Authenticators, Authorizer, Credentials, RequestPermit},
     environment::Environment,
-    limits::PERMISSIONS_WAIT,
+    limits::{PERMISSIONS_WAIT, REVIEW_AUDIENCES_MAX},
     pki::{InvalidIssuedToken, InvalidToken, TokenKeyError, TokenKeys, TokenWebhookError},
     registry::{Contact, Registry, latest_revision, world_cache::WorldCache},
     status::ApiError,
@@ -358,13 +358,18 @@ impl AccountTokens {
     /// Fills in the answer of a review.
     ///
     /// # Errors
-    /// `BadRequest` without a token.
+    /// `BadRequest` without a token, or with too many audiences.
     pub(crate) async fn review(&self, review: &mut TokenReview) -> Result<(), ApiError> {
         let spec = review.spec.clone().unwrap_or_default();
         if spec.token.is_empty() {
             return Err(ApiError::bad_request(
                 "token is required for TokenReview in authentication",
             ));
+        }
+        if spec.audiences.len() > REVIEW_AUDIENCES_MAX {
+            return Err(ApiError::bad_request(format!(
+                "a TokenReview can name at most {REVIEW_AUDIENCES_MAX} audiences"
+            )));
         }
         let recipients = self.recipients(spec.audiences);
         let mut status = TokenReviewStatus::default();

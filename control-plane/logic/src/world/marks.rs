@@ -45,6 +45,9 @@ const NODE_PORT: &str = "nodePort";
 /// Sort of the mark of Jobs that can adopt any pod.
 const MANUAL_SELECTOR: &str = "manualSelector";
 
+/// Number of a selector's rarest terms whose objects are listed. Any one term finds all matching objects.
+const TERMS_TRIED: usize = 4;
+
 /// The index.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Marks {
@@ -101,7 +104,15 @@ impl Marks {
     ) -> Option<Vec<ObjectKey>> {
         let of_kind = self.kinds.get(&TypeKey::of(info));
         let mut fewest: Option<BTreeSet<&ObjectKey>> = None;
-        for wanted in wanted_marks(info, labels, fields) {
+        let mut terms = wanted_marks(info, labels, fields);
+        terms.sort_by_cached_key(|marks| {
+            marks
+                .iter()
+                .filter_map(|mark| of_kind?.get(mark))
+                .map(Carriers::len)
+                .sum::<usize>()
+        });
+        for wanted in terms.into_iter().take(TERMS_TRIED) {
             let mut found = BTreeSet::new();
             for mark in wanted {
                 let carriers = of_kind.and_then(|marks| marks.get(&mark));

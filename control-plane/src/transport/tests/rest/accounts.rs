@@ -7,7 +7,10 @@ use base64::{
 use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 
 use super::*;
-use crate::transport::tests::attackers::{Caller, cluster, token_of};
+use crate::{
+    limits::REVIEW_AUDIENCES_MAX,
+    transport::tests::attackers::{Caller, cluster, token_of},
+};
 
 const MERGE: &str = "application/merge-patch+json";
 const ROBOT: &str = "system:serviceaccount:shop:robot";
@@ -150,4 +153,16 @@ async fn a_certificate_request_is_changed_approved_and_signed() {
     assert_eq!(names(&admin, &selected).await, ["b"]);
     admin.delete(&selected).await.good();
     assert!(names(&admin, &selected).await.is_empty());
+}
+
+#[tokio::test]
+async fn the_audiences_of_a_review_are_limited() {
+    let (server, line) = (cluster().await, "POST /apis/authentication.k8s.io/v1/tokenreviews");
+    for (count, code) in [(REVIEW_AUDIENCES_MAX, 201), (REVIEW_AUDIENCES_MAX + 1, 400)] {
+        let review = json!({"spec": {"token": "x", "audiences": vec!["a"; count]}});
+        assert_eq!(
+            Caller::certified(Profile::admin()).ask(&server, line, &review).await.0,
+            code
+        );
+    }
 }
