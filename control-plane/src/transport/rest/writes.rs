@@ -319,12 +319,13 @@ async fn created(
     mut effort: Effort,
     options: ResponseOptions,
     format: Format,
-    bytes: Vec<u8>,
+    mut bytes: Vec<u8>,
     reserve: impl Fn(usize) -> Result<Option<ResponseReservation>, ApiError>,
 ) -> Result<Response, ApiError> {
     effort.is_slow = format == Format::Yaml;
     let length = bytes.len();
-    let while_waiting = reserve(bytes.capacity())?;
+    bytes.shrink_to_fit();
+    let while_waiting = reserve(length)?;
     let encode = move || options.whole(StatusCode::CREATED, format, bytes);
     let mut response = large_objects::encode(effort, length, encode).await?;
     drop(while_waiting);
