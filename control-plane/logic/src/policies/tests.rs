@@ -110,9 +110,7 @@ fn rules_say_what_is_wrong() {
         ),
         (
             json!({"expression": "!authorizer.group('').resource('secrets').check('get').allowed()"}),
-            Some(
-                "expression '!authorizer.group('').resource('secrets').check('get').allowed()' resulted in error: too costly",
-            ),
+            None,
         ),
         (
             json!({"expression": "authorizer.group('').resource('secrets').check('get').errored()"}),

@@ -132,7 +132,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::controllers::autoscaling::tests::{autoscaler, cluster};
+    use crate::{
+        controllers::autoscaling::tests::{autoscaler, cluster},
+        testing::mk_pod,
+    };
 
     #[test]
     fn the_search_for_rivals_is_limited() {
@@ -144,7 +147,7 @@ mod tests {
             harness.create(autoscaler(&format!("same-{number}"), json!({})));
         }
         let own = harness.store.get(&ObjectKey::new("default", "web")).unwrap();
-        let unselected = Pod::default();
+        let unselected = mk_pod("default", "other");
         for (count, finds_alias) in [(1, true), (RIVAL_SEARCH_STEPS, false)] {
             let pods = [vec![&unselected; count], harness.active_pods()].concat();
             let names = rivals(&harness.store, own, &pods).unwrap();
