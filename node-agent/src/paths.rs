@@ -86,6 +86,11 @@ pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
     tree::remove(path)
 }
 
+/// Returns the directory that names the volumes which were made in `volumes`. It is outside, because that can be another disk.
+pub(crate) fn volume_marks(volumes: &Path) -> PathBuf {
+    volumes.with_extension("used")
+}
+
 /// Finds an installed program.
 pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let search = std::env::var_os("PATH").unwrap_or_default();

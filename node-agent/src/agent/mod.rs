@@ -413,7 +413,8 @@ fn open_data_directory(config: &AgentConfig, layout: &Layout) -> Result<Flock<st
     } else {
         0o700
     };
-    for directory in [layout.root().to_owned(), layout.pods(), layout.volumes()] {
+    let marks = crate::paths::volume_marks(&layout.volumes());
+    for directory in [layout.root().to_owned(), layout.pods(), layout.volumes(), marks] {
         make_private_directory(&directory).map_err(unusable)?;
         let permissions = std::os::unix::fs::PermissionsExt::from_mode(mode);
         std::fs::set_permissions(&directory, permissions).map_err(unusable)?;

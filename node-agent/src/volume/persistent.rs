@@ -180,9 +180,9 @@ fn own_directory(layout: &Layout, volume: &PersistentVolume) -> io::Result<PathB
     join_component(&layout.volumes(), name).map_err(io::Error::other)
 }
 
-/// Returns the mark of a volume that has had a directory. It is outside the directory of volumes, which can be another disk.
+/// Returns the mark of a volume that has had a directory.
 fn mark_of(directory: &Path) -> PathBuf {
-    let marks = directory.parent().unwrap_or(directory).with_extension("used");
+    let marks = crate::paths::volume_marks(directory.parent().unwrap_or(directory));
     marks.join(directory.file_name().unwrap_or_default())
 }
 
