@@ -10,6 +10,7 @@ use nix::unistd::Pid;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
+use trireme_node_agent::runtime::containerd::ContainerdConfig;
 use trireme_node_agent::{AgentConfig, AgentError, RuntimeChoice, teardown};
 use trireme_proto::api::core::v1::{
     ContainerResizePolicy, EmptyDirVolumeSource, ImageVolumeSource, Pod, PodStatus, ResourceRequirements, Volume,
@@ -182,8 +183,11 @@ async fn a_container_that_the_runtime_has_forgotten_does_not_run_twice() {
         for process in runtime_processes(&config) {
             let _ = kill(Pid::from_raw(process), Signal::SIGKILL);
         }
+        // A dying process loses its command line before its socket closes.
+        let socket = ContainerdConfig::default_run_directory(&config.data_dir).join("containerd.sock");
         eventually("the runtime has ended", || async {
-            runtime_processes(&config).is_empty().then_some(())
+            let is_closed = tokio::net::UnixStream::connect(&socket).await.is_err();
+            (is_closed && runtime_processes(&config).is_empty()).then_some(())
         })
         .await;
         assert!(is_running());
