@@ -388,6 +388,8 @@ pub const REPEATED_PEERS_BYTES: usize = 4 << 20;
 pub const NETWORK_POLICY_ITEMS: usize = 200_000;
 /// Maximum size in bytes of the pod selectors that agents get of these policies.
 pub const NETWORK_POLICY_SELECTORS_BYTES: usize = 1 << 20;
+/// Maximum number of distinct peers with only a pod selector that select one pod. Every agent gets their numbers with the pod.
+pub const POD_NAMESPACE_PEERS: usize = 512;
 /// Smallest size in bytes that is counted for one peer.
 pub const PEER_MIN_BYTES: usize = 256;
 /// Smallest size in bytes that is counted for each label and expression of a peer.

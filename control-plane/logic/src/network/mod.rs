@@ -7,6 +7,7 @@ mod items;
 pub(crate) mod load_balancing;
 mod peers;
 mod policy_room;
+mod selector_index;
 pub mod settings;
 pub mod shared_claims;
 pub mod state;

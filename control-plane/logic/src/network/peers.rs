@@ -3,7 +3,10 @@
 //! Every distinct pair of selectors is one numbered set, shared by all rules that use it. Agents receive for each pod the
 //! numbers of its sets, so a new pod anywhere costs one small item and no agent evaluates selectors of peers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::OnceLock,
+};
 
 use prost::Message;
 use sha2::{Digest, Sha256};
@@ -13,18 +16,21 @@ use trireme_proto::api::{
     networking::v1::{NetworkPolicy, NetworkPolicyEgressRule, NetworkPolicyPeer},
 };
 
+use super::selector_index::SelectorIndex;
 use crate::{
-    facts::selectors,
     kind::metadata_of,
-    limits::{CLUSTER_PEERS_BYTES, NAMESPACE_PEERS_BYTES, PEER_MIN_BYTES, PEER_TERM_BYTES, REPEATED_PEERS_BYTES},
+    limits::{
+        CLUSTER_PEERS_BYTES, NAMESPACE_PEERS_BYTES, PEER_MIN_BYTES, PEER_TERM_BYTES, POD_NAMESPACE_PEERS,
+        REPEATED_PEERS_BYTES,
+    },
     object::ObjectKey,
     validation::int_or_string,
     world::World,
 };
 
 /// All peer sets in use, by the namespace of their pods and by number. The empty name has those with a namespace selector.
-#[derive(Debug, Default, PartialEq)]
-pub(crate) struct PeerSets(BTreeMap<String, BTreeMap<u64, PeerSelector>>);
+#[derive(Debug, Default)]
+pub(crate) struct PeerSets(BTreeMap<String, Scope>);
 
 /// Selects pods across namespaces.
 #[derive(Clone, Debug, PartialEq)]
@@ -73,16 +79,34 @@ impl PeerSelector {
         let (first, _) = digest.split_at(8);
         first.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
+}
 
-    fn selects(&self, namespace: Option<&Namespace>, pod: &Pod) -> bool {
-        let meta = metadata_of(pod);
-        let is_in_namespace = match &self.namespaces {
-            Namespaces::One(name) => *name == meta.namespace,
-            Namespaces::Matching(selector) => {
-                namespace.is_some_and(|namespace| selectors::matches(selector, &metadata_of(namespace).labels))
-            }
-        };
-        is_in_namespace && selectors::matches(&self.pods, &meta.labels)
+/// The peer sets of one namespace, or those with a namespace selector.
+#[derive(Debug, Default)]
+struct Scope {
+    sets: BTreeMap<u64, PeerSelector>,
+    /// Indexes of the namespace selectors and of the pod selectors. They are made for the first pod.
+    indexes: OnceLock<[SelectorIndex; 2]>,
+}
+
+impl Scope {
+    fn containing(&self, namespace_labels: &BTreeMap<String, String>, pod: &Pod) -> impl Iterator<Item = u64> {
+        let [namespaces, pods] = self.indexes.get_or_init(|| {
+            let all = LabelSelector::default();
+            let namespaces = self.sets.values().map(|set| match &set.namespaces {
+                Namespaces::One(_) => &all,
+                Namespaces::Matching(selector) => selector,
+            });
+            [
+                SelectorIndex::of(namespaces),
+                SelectorIndex::of(self.sets.values().map(|set| &set.pods)),
+            ]
+        });
+        let matches = namespaces
+            .matches(namespace_labels)
+            .zip(pods.matches(&metadata_of(pod).labels));
+        let sets = self.sets.keys().zip(matches);
+        sets.filter_map(|(number, matches)| (matches == (true, true)).then_some(*number))
     }
 }
 
@@ -153,6 +177,7 @@ impl PeerSets {
         self.0
             .entry(scope)
             .or_default()
+            .sets
             .insert(selector.number(), selector)
             .is_none()
     }
@@ -160,14 +185,20 @@ impl PeerSets {
     /// Returns the sets that `other` does not have.
     pub(crate) fn without(&self, other: &Self) -> Self {
         let (mut rest, known) = (Self::default(), other.numbers());
-        for (_, selector) in self.0.values().flatten().filter(|(number, _)| !known.contains(number)) {
-            rest.insert(selector.clone());
+        for (name, scope) in &self.0 {
+            for (number, selector) in scope.sets.iter().filter(|(number, _)| !known.contains(number)) {
+                rest.0
+                    .entry(name.clone())
+                    .or_default()
+                    .sets
+                    .insert(*number, selector.clone());
+            }
         }
         rest
     }
 
     pub(crate) fn numbers(&self) -> BTreeSet<u64> {
-        self.0.values().flat_map(BTreeMap::keys).copied().collect()
+        self.0.values().flat_map(|scope| scope.sets.keys()).copied().collect()
     }
 
     /// True if there is none, so that agents need no pods.
@@ -186,12 +217,14 @@ impl PeerSets {
     #[must_use]
     pub(crate) fn containing(&self, world: &World, pod: &Pod) -> BTreeSet<u64> {
         let namespace = world.get::<Namespace>(&ObjectKey::new("", metadata_of(pod).namespace.as_str()));
-        let scopes = ["", metadata_of(pod).namespace.as_str()].into_iter();
-        let sets = scopes
-            .filter_map(|scope| self.0.get(scope))
-            .flatten()
-            .filter(|(_, selector)| selector.selects(namespace, pod));
-        sets.map(|(number, _)| *number).collect()
+        let mut numbers = Vec::new();
+        if let Some((scope, namespace)) = self.0.get("").zip(namespace) {
+            numbers.extend(scope.containing(&metadata_of(namespace).labels, pod));
+        }
+        if let Some(scope) = self.0.get(&metadata_of(pod).namespace) {
+            numbers.extend(scope.containing(&BTreeMap::new(), pod).take(POD_NAMESPACE_PEERS));
+        }
+        numbers.into_iter().collect()
     }
 }
 
@@ -233,5 +266,17 @@ mod tests {
             );
             assert_eq!(PeerSets::of(&world).is_empty(), count > most);
         }
+    }
+
+    #[test]
+    fn a_pod_is_in_a_limited_number_of_its_namespaces_sets() {
+        let mut sets = PeerSets::default();
+        for key in 0..=POD_NAMESPACE_PEERS {
+            let peer =
+                json!({"podSelector": {"matchExpressions": [{"key": key.to_string(), "operator": "DoesNotExist"}]}});
+            sets.insert(PeerSelector::of(&serde_json::from_value(peer).unwrap(), "a").unwrap());
+        }
+        let pod = serde_json::from_value(json!({"metadata": {"namespace": "a"}})).unwrap();
+        assert_eq!(sets.containing(&World::new(), &pod).len(), POD_NAMESPACE_PEERS);
     }
 }
