@@ -28,6 +28,7 @@
 //! | `settings` | defines the settings that all servers share |
 //! | `recent_log` | keeps the newest lines of the log in memory |
 //! | `trace` | defines the spans of requests and of the leader's work |
+//! | `worker_share` | limits a tenant's time on the worker threads |
 //! | `threads` | keeps long computations from delaying the API |
 //! | `environment` | provides the clock and the random source |
 //! | `status` | defines the errors that the API returns |
@@ -64,6 +65,7 @@ mod trace;
 mod transport;
 mod upgrade;
 mod webhooks;
+mod worker_share;
 
 /// Version of the program, as clients see it.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -502,6 +502,21 @@ pub const READERS_WAIT: Duration = Duration::from_millis(200);
 /// Time for which it waits on a worker thread.
 pub const READERS_WAIT_ON_WORKER: Duration = Duration::from_millis(2);
 
+/// Processor time up to which a step of a request does not count towards its tenant's share of the worker threads.
+pub const WORKER_STEP_FREE: Duration = Duration::from_micros(500);
+
+/// A longer step adds this multiple of its time to the tenant's debt. So the share is a quarter of one thread.
+pub const WORKER_COST_FACTOR: u32 = 4;
+
+/// Debt beyond which a tenant's steps leave the worker threads.
+pub const WORKER_DEBT_FREE: Duration = Duration::from_millis(200);
+
+/// Largest debt of a tenant.
+pub const WORKER_DEBT_MAX: Duration = Duration::from_secs(60);
+
+/// Number of due keys from which the controllers drop those of deleted objects. Twice the number of the remaining keys is added.
+pub const DUE_KEYS_MAX: usize = 100_000;
+
 /// Estimated memory of the replaced objects that wait for one loop, in bytes. Half the memory of all objects is added, because a loop
 /// that is further behind reads all of them.
 pub const CHANGE_QUEUE_BYTES: usize = 64 << 20;

@@ -225,17 +225,22 @@ impl Driver {
     }
 
     fn touch_everything(&mut self) {
-        (0..self.controllers.len()).for_each(|controller| self.touch_all_of(controller));
+        let all = (0..self.controllers.len())
+            .flat_map(|controller| self.items_of(controller))
+            .collect();
+        let now = Instant::now();
+        self.observer.note_due(&self.queue, now);
+        for dropped in self.queue.resync(all) {
+            self.observer.note_taken(&dropped, now);
+        }
     }
 
-    fn touch_all_of(&mut self, controller: usize) {
-        for key in self
+    fn items_of(&self, controller: usize) -> impl Iterator<Item = WorkItem> + use<> {
+        let keys = self
             .context
             .world
-            .read(|world| all_keys(&*self.controllers[controller], world))
-        {
-            self.queue.touch(WorkItem { controller, key });
-        }
+            .read(|world| all_keys(&*self.controllers[controller], world));
+        keys.into_iter().map(move |key| WorkItem { controller, key })
     }
 
     fn touch(&mut self, changes: impl Iterator<Item = Arc<Change>>) {
@@ -257,8 +262,11 @@ impl Driver {
         }
         for (controller, searches) in searches.iter().enumerate() {
             if searches.has_skipped {
-                self.touch_all_of(controller);
+                self.items_of(controller).for_each(|item| self.queue.touch(item));
             }
+        }
+        if self.queue.is_overgrown() {
+            self.touch_everything();
         }
     }
 

@@ -11,7 +11,7 @@ use std::{
 use tokio::time::Instant;
 use trireme_logic::object::ObjectKey;
 
-use crate::limits::{RECONCILE_RETRY_INITIAL_MS, RECONCILE_RETRY_MAX_MS};
+use crate::limits::{DUE_KEYS_MAX, RECONCILE_RETRY_INITIAL_MS, RECONCILE_RETRY_MAX_MS};
 
 /// A key of one controller.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +67,8 @@ pub(super) struct WorkQueue {
     /// The timer of each key. There is at most one, because every reconcile can set another.
     timer_of: BTreeMap<WorkItem, Instant>,
     failures: BTreeMap<WorkItem, u32>,
+    /// Number of keys at the last [`WorkQueue::resync`].
+    live_keys: usize,
 }
 
 impl WorkQueue {
@@ -91,6 +93,25 @@ impl WorkQueue {
         if self.is_due.insert(item.clone()) {
             self.due.push_back(item);
         }
+    }
+
+    /// Returns true if the queue needs a [`resync`](Self::resync). Keys of deleted objects can arrive faster than they are taken (I9).
+    pub(super) fn is_overgrown(&self) -> bool {
+        self.due.len() > DUE_KEYS_MAX + 2 * self.live_keys
+    }
+
+    /// Queues all keys, and drops and returns the due keys that are not among them. The others keep their places.
+    pub(super) fn resync(&mut self, all: BTreeSet<WorkItem>) -> VecDeque<WorkItem> {
+        let (live, dead) = self.due.drain(..).partition(|item| all.contains(item));
+        (self.due, self.live_keys) = (live, all.len());
+        for item in &dead {
+            self.is_due.remove(item);
+            self.failures.remove(item);
+        }
+        for item in all {
+            self.touch(item);
+        }
+        dead
     }
 
     /// Moves the due keys of a namespace behind all others.
@@ -323,5 +344,18 @@ mod tests {
         assert_eq!(delays[0], Duration::from_millis(RECONCILE_RETRY_INITIAL_MS));
         assert_eq!(delays[1], delays[0] * 2);
         assert_eq!(*delays.last().unwrap(), Duration::from_millis(RECONCILE_RETRY_MAX_MS));
+    }
+
+    #[test]
+    fn an_overgrown_queue_keeps_only_live_keys() {
+        let mut queue = WorkQueue::default();
+        (0..DUE_KEYS_MAX).for_each(|number| queue.touch(item(&number.to_string())));
+        assert!(!queue.is_overgrown());
+        queue.touch(item("old"));
+        assert!(queue.is_overgrown());
+        assert_eq!(queue.resync([item("new"), item("old")].into()).len(), DUE_KEYS_MAX);
+        queue.touch(item("0"));
+        let taken: Vec<WorkItem> = std::iter::from_fn(|| queue.take()).collect();
+        assert_eq!(taken, ["old", "new", "0"].map(item));
     }
 }

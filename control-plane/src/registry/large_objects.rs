@@ -18,6 +18,7 @@ use crate::{
     limits,
     status::ApiError,
     threads::has_workers,
+    worker_share::uncounted,
 };
 
 static PROCESSORS: LazyLock<Processors> =
@@ -91,7 +92,7 @@ pub(crate) async fn run<F: Future>(body_bytes: usize, mut write: Pin<&mut F>) ->
             let is_large = IS_LARGE.with(Cell::get);
             let polled = if is_large {
                 let _permit = PROCESSORS.all.acquire().await;
-                poll_fn(|context| Poll::Ready(block_in_place(|| write.as_mut().poll(context)))).await
+                poll_fn(|context| Poll::Ready(uncounted(|| write.as_mut().poll(context)))).await
             } else {
                 poll_fn(|context| Poll::Ready(write.as_mut().poll(context))).await
             };

@@ -4,7 +4,7 @@
 //! A caller can act as another user with the headers `Impersonate-User`, `-Group`, `-Uid` and `-Extra-*`, if it may
 //! `impersonate` each of them. A wrong token or header is refused, and never treated as if it were missing.
 
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, pin::pin, sync::Arc};
 
 use axum::{
     extract::{Request, State},
@@ -34,6 +34,7 @@ use crate::{
     handlers::AccountTokens,
     status::ApiError,
     trace::{follow_parent_if, record},
+    worker_share::WorkerShare,
 };
 
 const USER: &str = "impersonate-user";
@@ -54,6 +55,7 @@ pub(super) async fn authenticate(
     mut request: Request,
     next: Next,
 ) -> Response {
+    let mut share = None;
     match identify(&tokens, request.uri(), request.headers(), request.extensions()).await {
         Ok(Some(identity)) => {
             if let Some(sender) = request.extensions().get::<BodySender>() {
@@ -61,6 +63,9 @@ pub(super) async fn authenticate(
             }
             if let Some(connection) = request.extensions().get::<CountedConnection>() {
                 connection.identify(&identity);
+            }
+            if !matches!(identity.role(), Role::Admin | Role::Server | Role::System) {
+                share = Some(WorkerShare::of(identity.tenant_flow()));
             }
             request.extensions_mut().insert(identity);
         }
@@ -71,7 +76,11 @@ pub(super) async fn authenticate(
     let needs_sandbox = browser::needs_sandbox(request.headers());
     websocket_token::remove_tokens(request.headers_mut());
     cookie::remove(request.headers_mut());
-    let mut response = next.run(request).await;
+    let serving = pin!(next.run(request));
+    let mut response = match share {
+        Some(share) => share.run(serving).await,
+        None => serving.await,
+    };
     if needs_sandbox {
         browser::sandbox(response.headers_mut());
     }

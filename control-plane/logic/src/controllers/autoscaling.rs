@@ -62,7 +62,9 @@ impl Controller for AutoscalingController {
     }
 
     fn all_keys(&self, world: &World) -> BTreeSet<ObjectKey> {
-        world.list::<HorizontalPodAutoscaler>("").map(owners::key_of).collect()
+        // A history outlives its autoscaler if the deletion was among lost changes.
+        let present = world.list::<HorizontalPodAutoscaler>("").map(owners::key_of);
+        present.chain(world.scaling_histories.keys().cloned()).collect()
     }
 
     fn reconcile(&self, world: &World, key: &ObjectKey, context: &Context) -> Outcome {

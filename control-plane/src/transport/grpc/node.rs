@@ -7,6 +7,7 @@ mod feed;
 use std::{
     future::ready,
     pin::Pin,
+    pin::pin,
     sync::{Arc, Weak},
 };
 
@@ -75,6 +76,7 @@ use crate::{
     registry::{ReadFrom, Registry, ReportOutcome, latest_revision, name_taken, world_cache::WorldCache},
     status::{ApiError, Reason},
     transport::body::Budgets,
+    worker_share::WorkerShare,
 };
 
 /// The service. Cloning it is cheap.
@@ -180,7 +182,8 @@ impl NodeAgent for NodeAgentService {
         self.world.wait_for(revision).await?;
         self.is_registered(&permit)?;
         let (key, service) = (feed_key(&permit, "Assignments")?, self.clone());
-        let work = move |feed: Feed| async move { service.stream_assignments(&permit, &feed).await };
+        let share = WorkerShare::of(permit.identity().tenant_flow());
+        let work = move |feed: Feed| async move { share.run(pin!(service.stream_assignments(&permit, &feed))).await };
         Ok(self.respond_with_feed(key, slot, budget_of(&request), work)?)
     }
 
@@ -211,6 +214,7 @@ impl NodeAgent for NodeAgentService {
         let _seat = self.registry.acquire_seat(&permit, bytes).await?;
         for volume in &request.get_ref().removed_volumes {
             self.registry.release_volume(&permit, &volume.name, &volume.uid).await?;
+            tokio::task::yield_now().await;
         }
         for claim in &request.get_ref().expanded_claims {
             let key = ObjectKey::new(claim.namespace.as_str(), claim.name.as_str());
@@ -223,6 +227,8 @@ impl NodeAgent for NodeAgentService {
             if self.world.read(uses_it) {
                 self.registry.finish_expansion(&permit, claim).await?;
             }
+            // A report can name many claims, and none of them has to wait.
+            tokio::task::yield_now().await;
         }
         let room = Semaphore::new(STATUS_REPORTS_CONCURRENT_BYTES);
         let outcomes: Vec<Result<Outcome, ApiError>> = futures::stream::iter(request.into_inner().pods)
