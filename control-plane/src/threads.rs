@@ -6,7 +6,10 @@
 use std::{
     cell::Cell,
     future::poll_fn,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -87,6 +90,7 @@ pub(crate) struct SnapshotLock<T> {
     current: ArcSwap<RwLock<Version<T>>>,
     /// Duration of the last copy. A writer holds this lock throughout.
     copy_time: Mutex<Duration>,
+    lacks_room: AtomicBool,
 }
 
 #[derive(Clone, Default)]
@@ -110,6 +114,11 @@ impl<T> Version<T> {
 }
 
 impl<T: Clone> SnapshotLock<T> {
+    /// Sets if the memory has room for a copy. Without room, a writer waits for slow readers.
+    pub(crate) fn allow_copies(&self, has_room: bool) {
+        self.lacks_room.store(!has_room, Ordering::Relaxed);
+    }
+
     pub(crate) fn read<R>(&self, compute: impl FnOnce(&T) -> R) -> R {
         let current = self.current.load();
         let version = current.read_recursive();
@@ -130,8 +139,13 @@ impl<T: Clone> SnapshotLock<T> {
     fn wait_or_copy<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
         let mut copy_time = self.copy_time.lock();
         let current = self.current.load();
-        if let Some(mut version) = current.try_write_for(READERS_WAIT + *copy_time) {
-            return version.change(change);
+        loop {
+            if let Some(mut version) = current.try_write_for(READERS_WAIT + *copy_time) {
+                return version.change(change);
+            }
+            if !self.lacks_room.load(Ordering::Relaxed) {
+                break;
+            }
         }
         let began = Instant::now();
         let copy = Arc::new(RwLock::new(current.read().clone()));
@@ -198,5 +212,19 @@ mod tests {
             stopped.send(()).unwrap();
         });
         has_stopped.recv_timeout(DEADLINE).unwrap();
+    }
+
+    #[test]
+    fn a_writer_copies_only_once_there_is_room() {
+        let (lock, (written, seen)) = (SnapshotLock::<u32>::default(), mpsc::channel());
+        lock.allow_copies(false);
+        thread::scope(|threads| {
+            lock.read(|_| {
+                threads.spawn(|| lock.write(|_| written.send(()).unwrap()));
+                assert!(seen.recv_timeout(READERS_WAIT * 3).is_err());
+                lock.allow_copies(true);
+                seen.recv_timeout(DEADLINE).unwrap();
+            });
+        });
     }
 }

@@ -104,6 +104,11 @@ impl WorldCache {
         self.world.write(change)
     }
 
+    /// Sets if the memory has room for a copy of the world. Without room, changes wait for the end of a long decision.
+    pub(crate) fn allow_copies(&self, has_room: bool) {
+        self.world.allow_copies(has_room);
+    }
+
     /// Returns the world's revision.
     pub(crate) fn revision(&self) -> Revision {
         *self.revision.borrow()

@@ -40,6 +40,8 @@ pub(super) async fn watch(registry: Arc<Registry>, world: Arc<WorldCache>) -> In
         if let Some(memory) = measure(|path| fs::read_to_string(path).ok()) {
             scaled::follow_memory_limit(memory.limit_bytes);
             registry.limit_responses(RESPONSE_BYTES.map(Scaled::now));
+            // A copy is smaller than the process.
+            world.allow_copies(memory.used_bytes <= memory.limit_bytes / 2);
             let max_bytes = memory.footprint_max_bytes();
             registry.limit_footprints(max_bytes);
             let refuses_all = max_bytes.map(|bytes| bytes == 0);
