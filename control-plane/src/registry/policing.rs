@@ -10,8 +10,8 @@ use trireme_logic::{
     kinds::{self, Catalogue},
     object::{KindOps, Object, ObjectKey},
     policies::{
-        Binding, Bound, Complaint, Frame, MutatingPolicy, ParamQuery, Verdict, configuration_error, params_of, refusal,
-        without_params,
+        Binding, Bound, Complaint, Findings, Frame, MutatingPolicy, ParamQuery, Verdict, configuration_error,
+        params_of, refusal, without_params,
     },
     webhooks::Reinvocations,
 };
@@ -185,7 +185,8 @@ impl Reviewer<'_> {
             } in &invocations
             {
                 let shown = show(*position).await?;
-                let findings = self.with_reviewed(&shown, &namespace, |reviewed| policy.check(reviewed, params))?;
+                let findings = self.with_reviewed(&shown, &namespace, |reviewed| policy.check(reviewed, params));
+                let findings = findings.or_else(|error| Findings::unanswered(binding, error.message()).ok_or(error))?;
                 verdict.add(&policy.frame, binding, findings);
             }
         }

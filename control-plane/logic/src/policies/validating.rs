@@ -4,11 +4,11 @@ use serde_json::Value;
 use trireme_cel::{Bindings, Budget, EvaluationError, Type, Value as CelValue, limits::MESSAGE_BYTES};
 use trireme_proto::api::admissionregistration::v1::{ValidatingAdmissionPolicy, Validation};
 
-use super::Frame;
+use super::{Binding, Frame};
 use crate::{
     expressions::{AUTHORIZER, Expression, REQUEST_RESOURCE, Reviewed, TEXT_OR_NULL},
     kind::metadata_of,
-    kinds::admission_policy::INVALID,
+    kinds::admission_policy::{DENY, INVALID},
     limits::POLICY_ANNOTATION_BYTES,
 };
 
@@ -39,6 +39,18 @@ pub struct Findings {
     pub annotations: Vec<(String, String)>,
     /// Reasons why annotations have no value. The request is refused.
     pub annotation_failures: Vec<String>,
+}
+
+impl Findings {
+    /// Returns a failure for a policy whose evaluation has no answer. `None` if the binding can deny: the request must be repeated.
+    #[must_use]
+    pub fn unanswered(binding: &Binding, why: &str) -> Option<Self> {
+        let can_deny = binding.actions.iter().any(|action| action == DENY);
+        (!can_deny).then(|| Self {
+            failures: vec![Failure::of_policy(0, why.to_owned())],
+            ..Self::default()
+        })
+    }
 }
 
 /// A rule that refuses a request.
@@ -208,5 +220,26 @@ impl Rule {
             None if !self.message.is_empty() => self.message.clone(),
             None => format!("failed expression: {}", self.condition.text().trim()),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unanswered_policy_stops_only_a_request_that_it_could_deny() {
+        for (actions, failures) in [(["Audit", "Warn"], Some(1)), (["Audit", "Deny"], None)] {
+            let binding = Binding {
+                name: "all".into(),
+                criteria: None,
+                param_ref: None,
+                actions: actions.map(String::from).into(),
+            };
+            assert_eq!(
+                Findings::unanswered(&binding, "busy").map(|found| found.failures.len()),
+                failures
+            );
+        }
     }
 }
