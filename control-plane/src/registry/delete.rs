@@ -152,7 +152,10 @@ impl DeleteOptions {
         };
         let preconditions = sent.preconditions.unwrap_or_default();
         Ok(Self {
-            grace_period_seconds: sent.grace_period_seconds,
+            // Kubernetes takes a negative period as 1 s.
+            grace_period_seconds: sent
+                .grace_period_seconds
+                .map(|seconds| if seconds < 0 { 1 } else { seconds }),
             propagation,
             uid: preconditions.uid.unwrap_or_default(),
             resource_version: preconditions.resource_version.unwrap_or_default(),
@@ -278,9 +281,7 @@ fn set_propagation(meta: &mut ObjectMeta, propagation: Propagation, kind: &KindI
     let is_said = |finalizer: &String| matches!(finalizer.as_str(), FOREGROUND_FINALIZER | ORPHAN_FINALIZER);
     let wanted = match propagation {
         // An earlier deletion or a user decided this.
-        Propagation::Unsaid | Propagation::Background | Propagation::AsHeld if meta.deletion_timestamp.is_some() => {
-            return;
-        }
+        Propagation::Unsaid | Propagation::AsHeld if meta.deletion_timestamp.is_some() => return,
         Propagation::Unsaid | Propagation::AsHeld if meta.finalizers.iter().any(is_said) => return,
         Propagation::Unsaid if ORPHANING.contains(&(kind.group, kind.plural)) => Some(ORPHAN_FINALIZER),
         Propagation::Unsaid | Propagation::Background | Propagation::AsHeld => None,
@@ -298,7 +299,7 @@ fn set_propagation(meta: &mut ObjectMeta, propagation: Propagation, kind: &KindI
 enum Grace {
     /// The time that an earlier deletion set.
     Keep,
-    /// Seconds from now; 0 for none.
+    /// Seconds from the first deletion; 0 for none.
     Seconds(i64),
 }
 
@@ -317,12 +318,38 @@ fn grace_period(object: &dyn Object, requested: Option<i64>) -> Grace {
 }
 
 fn mark(meta: &mut ObjectMeta, grace_seconds: i64, now: Timestamp) {
+    // A shorter period counts from the first deletion.
+    let first = meta.deletion_timestamp.zip(meta.deletion_grace_period_seconds);
+    let began = first.map_or(now.as_second(), |(end, seconds)| end.seconds.saturating_sub(seconds));
     meta.deletion_timestamp = Some(Time {
-        seconds: now.as_second().saturating_add(grace_seconds),
+        seconds: began.saturating_add(grace_seconds).max(now.as_second()),
         nanos: 0,
     });
     meta.deletion_grace_period_seconds = Some(grace_seconds);
     if meta.generation > 0 {
         meta.generation += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shorter_period_counts_from_the_first_deletion() {
+        let mut meta = ObjectMeta::default();
+        for (now, period, end) in [(100, 30, 130), (105, 29, 129), (110, 2, 110)] {
+            mark(&mut meta, period, Timestamp::from_second(now).unwrap());
+            assert_eq!(meta.deletion_timestamp.unwrap().seconds, end);
+        }
+    }
+
+    #[test]
+    fn a_negative_period_is_one_second() {
+        let sent = SentOptions {
+            grace_period_seconds: Some(-1),
+            ..SentOptions::default()
+        };
+        assert_eq!(DeleteOptions::of_sent(sent).unwrap().grace_period_seconds, Some(1));
     }
 }

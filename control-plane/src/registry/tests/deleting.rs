@@ -172,6 +172,16 @@ async fn propagation_becomes_a_finalizer() {
             .await
             .expect("known");
         assert_eq!(finalizers(&again.stored), [expected]);
+        let background = DeleteOptions {
+            propagation: Propagation::Background,
+            ..DeleteOptions::default()
+        };
+        assert!(
+            delete(&harness, "configmaps", name, background)
+                .await
+                .expect("known")
+                .gone
+        );
     }
 }
 
