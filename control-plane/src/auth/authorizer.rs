@@ -228,14 +228,17 @@ impl Authorizer {
     /// Returns the kinds that requests can name. If the resource is not among them, waits for `revision` first: its
     /// definition may be new.
     pub(crate) async fn kinds_for(&self, resource: &ResourceRef, revision: Revision) -> Arc<Catalogue> {
-        let kinds = self.kinds();
+        if self.lacks_definition(resource) {
+            self.reach(revision).await;
+        }
+        self.kinds()
+    }
+
+    /// Returns true for a resource that could be of a custom kind, but is not known here.
+    pub(crate) fn lacks_definition(&self, resource: &ResourceRef) -> bool {
         let ResourceRef { group, resource, .. } = resource;
         // The groups of custom kinds are domains.
-        if !group.contains('.') || kinds.by_resource(group, "", resource).is_some() {
-            return kinds;
-        }
-        self.reach(revision).await;
-        self.kinds()
+        group.contains('.') && self.kinds().by_resource(group, "", resource).is_none()
     }
 
     /// Waits until the index shows `revision`, for a limited time. A client may use what was just granted.

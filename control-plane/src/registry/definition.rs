@@ -1,12 +1,28 @@
 //! Lets objects of custom kinds be created only while the definition of their kind exists and is not being deleted.
 
 use trireme_logic::{kind::KindInfo, object::ObjectKey};
-use trireme_store::kv::{Compare, Consistency, RangeRequest};
+use trireme_proto::v1::ResourceRef;
+use trireme_store::kv::{Compare, Consistency, RangeRequest, Revision};
 
-use super::{Registry, at_revision, object_range};
-use crate::{admission::ops_of, auth::Permit, status::ApiError};
+use super::{Registry, at_revision, latest_revision, object_range};
+use crate::{
+    admission::ops_of,
+    auth::{Identity, Permit, Role},
+    limits::PERMISSIONS_WAIT,
+    status::ApiError,
+};
 
 impl Registry {
+    /// Returns the revision whose definitions a request must see. For an unknown resource it asks the leader, because another server
+    /// can have stored its objects already. Strangers cause no such call.
+    pub(crate) async fn revision_for(&self, identity: &Identity, resource: &ResourceRef) -> Revision {
+        if identity.role() != Role::Anonymous && identity.authorizer().lacks_definition(resource) {
+            // The read waits until this server has caught up.
+            let _ = tokio::time::timeout(PERMISSIONS_WAIT, latest_revision(&*self.kv)).await;
+        }
+        self.applied_revision()
+    }
+
     /// Returns the precondition of a create: the definition has not changed since its state was checked. Compiled kinds
     /// have none. Unless `certain`, the definition's revision can be stale.
     ///

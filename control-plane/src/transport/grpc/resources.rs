@@ -112,7 +112,7 @@ impl ResourcesService {
             resource,
             field_selector,
         };
-        RequestPermit::authorize_at(&raw, self.registry.applied_revision()).await
+        RequestPermit::authorize_at(&raw, self.registry.revision_for(identity, resource).await).await
     }
 
     /// Authorizes a request that changes an object, and sets its field manager.

@@ -144,7 +144,7 @@ impl RestService {
         if let Some(review) = kinds::review_by_resource(group, version, resource).filter(|_| name.is_empty()) {
             return self.review(identity, parts, &query, (review, namespace), body).await;
         }
-        let revision = self.registry.applied_revision();
+        let revision = self.registry.revision_for(identity, &place.resource).await;
         let served = identity.authorizer().kinds_for(&place.resource, revision).await;
         let verb = verb::verb_of(&parts.method, &place, &query, &served)?;
         let raw = RawRequest {
