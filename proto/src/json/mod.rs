@@ -26,3 +26,4 @@ pub(crate) use canonical::is_canonical;
 pub(crate) use decode::check_depth;
 pub(crate) use message::{impl_serde, read, read_optional, write, write_always};
 pub(crate) use untyped::to_protobuf;
+pub(crate) use value::BASE64;

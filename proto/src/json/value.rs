@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::Context;
 
 /// Standard base64. Like Go, it ignores the unused bits of the last character.
-const BASE64: GeneralPurpose =
+pub(crate) const BASE64: GeneralPurpose =
     GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 /// Floats below this number, 2 to the 53, are written as integers if they are whole. Greater ones are not exact.

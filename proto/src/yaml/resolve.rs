@@ -1,8 +1,9 @@
 //! Resolves scalars to strings, numbers, booleans or null.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Number, Value};
+
+use crate::json::BASE64;
 
 /// Limit above which a float without fraction is not converted to an integer. From here on, JSON uses an exponent.
 const WHOLE_FLOAT_MAX: f64 = 1e18;
@@ -66,7 +67,7 @@ pub(super) fn tagged(text: &str, tag: Tag) -> Result<Value, String> {
     }
     if tag == Tag::Binary {
         let bytes = BASE64
-            .decode(text)
+            .decode(text.replace(['\r', '\n'], ""))
             .map_err(|_| "!!binary value contains invalid base64 data")?;
         return Ok(Value::from(String::from_utf8_lossy(&bytes)));
     }
@@ -156,4 +157,14 @@ fn fraction(text: &str) -> Option<Number> {
         return Some(Number::from(value as i64));
     }
     Number::from_f64(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn binary_ignores_line_breaks_and_unused_bits() {
+        assert_eq!(tagged("QUFB\nQR==\n", Tag::Binary), Ok(Value::from("AAAA")));
+    }
 }

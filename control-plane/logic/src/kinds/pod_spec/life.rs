@@ -126,7 +126,9 @@ fn restart_rules(rules: &[ContainerRestartRule], errors: &mut FieldErrors) {
     }
     for (index, rule) in rules.iter().enumerate() {
         errors.index(index, |errors| {
-            errors.field("action", |errors| one_of(&rule.action, &["Restart"], errors));
+            errors.field("action", |errors| {
+                one_of(&rule.action, &["Restart", "RestartAllContainers"], errors);
+            });
             errors.field("exitCodes", |errors| {
                 let Some(codes) = &rule.exit_codes else {
                     return errors.required("must be specified");

@@ -77,6 +77,7 @@ fn drop_fields_of_old_type(new: &mut ServiceSpec, old: &ServiceSpec) {
             new.ip_families.clear();
         }
         drop_same(&mut new.ip_family_policy, &old.ip_family_policy);
+        drop_same(&mut new.internal_traffic_policy, &old.internal_traffic_policy);
     }
     if has_node_ports(old) && !has_node_ports(new) && node_ports(new).is_subset(&node_ports(old)) {
         new.ports.iter_mut().for_each(|port| port.node_port = 0);

@@ -300,7 +300,9 @@ fn containers_are_refused() {
             "spec.containers[0].restartPolicyRules[0].exitCodes: Required value",
         ),
     ]);
+    let restart_all = json!({"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}});
     accepted(&[
+        container(json!({"restartPolicy": "Never", "restartPolicyRules": [restart_all]})),
         container(json!({"volumeDevices": [{"name": "claim", "devicePath": "/dev/a"}]})),
         container(json!({"resources": {"limits": {"kubernetes.io/batch-cpu": "500m"}}})),
         container(json!({"resources": {"limits": {"cpu": "1", "hugepages-2Mi": "4Mi"}}})),

@@ -61,6 +61,7 @@ fn every_type_can_become_every_other() {
             assert_eq!(has("healthCheckNodePort"), is_balanced && before == after);
             assert_eq!(has("clusterIP"), after != "ExternalName" && before != "ExternalName");
             assert_eq!(has("ipFamilies"), after != "ExternalName", "{before} to {after}");
+            assert_eq!(has("internalTrafficPolicy"), after != "ExternalName");
             let node_port = spec["ports"][0].get("nodePort").is_some();
             assert_eq!(
                 node_port,
