@@ -128,14 +128,15 @@ impl<'a> Plan<'a> {
             self.update();
         }
         self.delete_surplus(outcome);
+        // A refused pod ends the writes.
+        let all = self.places.iter().flat_map(|place| &place.pods);
+        let used: BTreeSet<&str> = all.map(|pod| hash_of(pod)).collect();
+        self.revisions.prune(self.set, &used, outcome);
         self.create_wanted(outcome);
         let finished = self.finished.iter().take(WRITES_PER_RECONCILE);
         outcome.writes.extend(finished.map(|pod| Write::delete(*pod)));
         outcome.events.append(&mut self.events);
         outcome.requeue_at = times::earlier(outcome.requeue_at, self.requeue_at);
-        let all = self.places.iter().flat_map(|place| &place.pods);
-        let used: BTreeSet<&str> = all.map(|pod| hash_of(pod)).collect();
-        self.revisions.prune(self.set, &used, outcome);
         status::report(self.set, &self.places, &self.revisions, self.context.now, outcome);
     }
 

@@ -112,13 +112,13 @@ impl<'a> Plan<'a> {
         outcome
             .writes
             .extend(self.deleted.values().rev().map(|pod| Write::delete(*pod)));
-        outcome.writes.append(&mut self.claims);
-        let created = std::mem::take(&mut self.created).into_iter();
-        outcome.writes.extend(created.map(|pod| Write::Create(Box::new(pod))));
         let pods: Vec<&Pod> = self.pods.values().copied().collect();
         let mut used: BTreeSet<&str> = pods.iter().map(|pod| revision_of(pod)).collect();
         used.insert(&self.current);
         self.revisions.prune(self.set, &used, outcome);
+        outcome.writes.append(&mut self.claims);
+        let created = std::mem::take(&mut self.created).into_iter();
+        outcome.writes.extend(created.map(|pod| Write::Create(Box::new(pod))));
         let names = (self.current.as_str(), self.revisions.name.as_str());
         let collisions = self.revisions.collision_count;
         status::report(self.set, &pods, names, collisions, self.now, outcome);
