@@ -443,7 +443,9 @@ fn addresses(node: &Node) -> (Vec<String>, Vec<String>) {
         let all = node.status.iter().flat_map(|status| &status.addresses);
         // A node can report any text, and one invalid address gets a service's whole status refused.
         let found = all.filter(|address| address.r#type == wanted && names::ip_address(&address.address).is_empty());
+        let is_unicast = |ip: IpAddr| !ip.is_unspecified() && !ip.is_multicast();
         found
+            .filter(|address| address.address.parse().is_ok_and(is_unicast))
             .take(LOAD_BALANCER_ADDRESSES_PER_NODE)
             .map(|address| address.address.clone())
             .collect()
@@ -814,7 +816,7 @@ mod tests {
 
     #[test]
     fn invalid_and_surplus_addresses_of_nodes_are_left_out() {
-        let reported = ["junk", "10.0.0.1"]
+        let reported = ["junk", "0.0.0.0", "ff02::1", "10.0.0.1"]
             .repeat(LOAD_BALANCER_ADDRESSES_PER_NODE + 1)
             .into_iter();
         let reported: Value = reported
