@@ -201,3 +201,20 @@ pub(crate) fn verb_of(method: &Method) -> &'static str {
         _ => "other",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_uri_is_cut_without_its_credentials() {
+        let uri = format!("/api?token=hidden{}", "&a=b".repeat(100_000));
+        let recorded = recorded_uri(&uri);
+        assert!(
+            recorded.starts_with("/api?token=") && recorded.ends_with(TRUNCATED),
+            "{recorded}"
+        );
+        assert!(!recorded.contains("hidden"));
+        assert!(recorded.len() <= beginning(&uri).len() + TRUNCATED.len());
+    }
+}

@@ -340,6 +340,12 @@ async fn discovery_and_documentation() {
     let explained = client.explain(explain).await.expect("explained").into_inner();
     assert_eq!(explained.r#type, "string");
     assert!(!explained.description.is_empty());
+    let long = ExplainRequest {
+        resource: reference("pods", ""),
+        path: vec!["x".repeat(crate::limits::EXPLAIN_REQUEST_MAX_BYTES)],
+    };
+    let refused = client.explain(long).await.expect_err("too long");
+    assert!(refused.message().contains("are longer than"), "{refused}");
 }
 
 #[tokio::test]
