@@ -81,6 +81,8 @@ pub(crate) struct Order {
     pub(crate) outdated: crate::pod::resize::Grants,
     /// Containers that may have to be stopped.
     pub(crate) targets: Targets,
+    /// Ids of the containers that the runtime lists as ended.
+    pub(crate) ended: Vec<String>,
 }
 
 impl Order {
@@ -290,6 +292,9 @@ impl OperationContext {
                 if let Ok(path) = logs.of_container(&order.identity, &name, attempt) {
                     logs.unlink(&path);
                     remove_log(&path);
+                }
+                if let Ok(path) = self.layout.termination_file(&order.identity.uid, &name, attempt) {
+                    let _ = tokio::fs::remove_file(path).await;
                 }
                 Ok(())
             }

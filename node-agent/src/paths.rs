@@ -226,7 +226,16 @@ impl Layout {
     pub(crate) fn pod(&self, uid: &str) -> Result<PathBuf, UnsafePath> {
         join_component(&self.pods(), uid)
     }
+
+    /// The termination message of a container's run. Fails like [`pod`](Self::pod).
+    pub(crate) fn termination_file(&self, uid: &str, container: &str, attempt: u32) -> Result<PathBuf, UnsafePath> {
+        let directory = join_component(&self.pod(uid)?.join(TERMINATION_DIRECTORY), container)?;
+        Ok(directory.join(attempt.to_string()))
+    }
 }
+
+/// Directory in a pod's directory with the termination messages, by container.
+pub(crate) const TERMINATION_DIRECTORY: &str = "termination";
 
 /// Returns the name of a run's log file.
 pub(crate) fn log_file_name(attempt: u32) -> String {

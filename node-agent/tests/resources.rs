@@ -10,7 +10,6 @@ use nix::unistd::Pid;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
-use trireme_node_agent::runtime::containerd::ContainerdConfig;
 use trireme_node_agent::{AgentConfig, AgentError, RuntimeChoice, teardown};
 use trireme_proto::api::core::v1::{
     ContainerResizePolicy, EmptyDirVolumeSource, ImageVolumeSource, Pod, PodStatus, ResourceRequirements, Volume,
@@ -183,11 +182,9 @@ async fn a_container_that_the_runtime_has_forgotten_does_not_run_twice() {
         for process in runtime_processes(&config) {
             let _ = kill(Pid::from_raw(process), Signal::SIGKILL);
         }
-        // A dying process loses its command line before its socket closes.
-        let socket = ContainerdConfig::default_run_directory(&config.data_dir).join("containerd.sock");
+        // Its socket can still be open afterwards.
         eventually("the runtime has ended", || async {
-            let is_closed = tokio::net::UnixStream::connect(&socket).await.is_err();
-            (is_closed && runtime_processes(&config).is_empty()).then_some(())
+            runtime_processes(&config).is_empty().then_some(())
         })
         .await;
         assert!(is_running());
@@ -196,6 +193,53 @@ async fn a_container_that_the_runtime_has_forgotten_does_not_run_twice() {
         let is_replaced = |status: &PodStatus| is_ready(status) && main_container(status).restart_count > 0;
         reported(&cluster, "uid-lost", is_replaced).await;
         assert!(!is_running());
+        agent.stop().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_container_does_not_run_twice_after_the_loss_of_its_state_and_its_shim() {
+    on_containerd(|cluster, config| async move {
+        let agent = Agent::start(&config);
+        cluster.put_pod(&pod("orphan", "Always", &[]));
+        let (id, _) = started_at(&reported(&cluster, "uid-orphan", is_ready).await);
+        let id = id.trim_start_matches("containerd://");
+        let shim = parent_of_processes(&groups("poduid-orphan")[0]).unwrap();
+        std::fs::remove_dir_all(Path::new("/run/containerd/runc/k8s.io").join(id)).unwrap();
+        kill(Pid::from_raw(shim), Signal::SIGKILL).unwrap();
+        let is_replaced = |status: &PodStatus| is_ready(status) && main_container(status).restart_count > 0;
+        reported(&cluster, "uid-orphan", is_replaced).await;
+        assert!(groups(id).is_empty());
+        agent.stop().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pod_ends_although_it_has_frozen_its_processes() {
+    on_containerd(|cluster, config| async move {
+        let agent = Agent::start(&config);
+        cluster.put_pod(&pod("frozen", "Always", &[]));
+        let (id, _) = started_at(&reported(&cluster, "uid-frozen", is_ready).await);
+        let all = groups(id.trim_start_matches("containerd://"));
+        let of_v1 = all.iter().find(|group| group.join("freezer.state").exists());
+        let (group, file, state) = of_v1.map_or((&all[0], "cgroup.freeze", "1"), |group| {
+            (group, "freezer.state", "FROZEN")
+        });
+        let own = group.join("own");
+        std::fs::create_dir(&own).unwrap();
+        std::fs::write(
+            own.join("cgroup.procs"),
+            std::fs::read(group.join("cgroup.procs")).unwrap(),
+        )
+        .unwrap();
+        std::fs::write(own.join(file), state).unwrap();
+        cluster.delete_pod("uid-frozen", 1);
+        eventually("the pod is gone", || async {
+            (!cluster.has_pod("uid-frozen")).then_some(())
+        })
+        .await;
         agent.stop().await;
     })
     .await;

@@ -4,8 +4,11 @@ use super::settings::{GroupSettings, GroupVersion, class_weight, weight_file};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::statfs::{CGROUP2_SUPER_MAGIC, statfs};
 use nix::unistd::Pid;
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, unlinkat};
 use std::collections::BTreeSet;
+use std::ffi::{CStr, CString};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 /// Directory in which all hierarchies are mounted.
@@ -164,6 +167,10 @@ impl Hierarchies {
             // It may have ended.
             let _ = kill(Pid::from_raw(process), Signal::SIGKILL);
         }
+        if self.version == GroupVersion::V1 {
+            // A frozen process does not die, and a container can freeze its own groups.
+            walk(&self.of_controller("freezer", group), thaw, |_, _| {});
+        }
         self.remove_empty(group);
         !self.exists(group)
     }
@@ -187,12 +194,46 @@ fn enable_controllers(directory: &Path) {
     }
 }
 
+fn thaw(group: &OwnedFd) {
+    let state = openat(group, "freezer.state", OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty());
+    let _ = state.and_then(|file| rustix::io::write(file, b"THAWED"));
+}
+
 /// The kernel removes only empty groups, so running processes are safe.
 fn remove_below(directory: &Path) {
-    for child in children(directory) {
-        remove_below(&child);
-    }
+    let remove = |parent: &OwnedFd, name: &CStr| {
+        let _ = unlinkat(parent, name, AtFlags::REMOVEDIR);
+    };
+    walk(directory, |_| {}, remove);
     let _ = std::fs::remove_dir(directory);
+}
+
+/// Calls `enter` for a group and for each below it. Calls `leave` for each below it after its children, with its parent and its name.
+///
+/// A container can nest groups deeper than a path or the stack allows. The kernel moves no group to another parent, so `..` leads back.
+fn walk(top: &Path, mut enter: impl FnMut(&OwnedFd), mut leave: impl FnMut(&OwnedFd, &CStr)) -> Option<()> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let mut names_in = |group: &OwnedFd| -> Vec<CString> {
+        enter(group);
+        let entries = Dir::read_from(group).into_iter().flatten().map_while(Result::ok);
+        let groups = entries.filter(|entry| entry.file_type() == FileType::Directory);
+        let names = groups.map(|entry| entry.file_name().to_owned());
+        names.filter(|name| !matches!(name.to_bytes(), b"." | b"..")).collect()
+    };
+    let mut current = rustix::fs::open(top, flags, Mode::empty()).ok()?;
+    let (mut remaining, mut above) = (names_in(&current), Vec::new());
+    loop {
+        if let Some(name) = remaining.pop() {
+            if let Ok(child) = openat(&current, &name, flags, Mode::empty()) {
+                current = child;
+                above.push((name, std::mem::replace(&mut remaining, names_in(&current))));
+            }
+        } else {
+            let (name, siblings) = above.pop()?;
+            (current, remaining) = (openat(&current, "..", flags, Mode::empty()).ok()?, siblings);
+            leave(&current, &name);
+        }
+    }
 }
 
 fn children(directory: &Path) -> Vec<PathBuf> {
@@ -203,11 +244,14 @@ fn children(directory: &Path) -> Vec<PathBuf> {
 
 /// Returns the processes of a group's directory and of the groups below, without their threads.
 pub(crate) fn processes_below(directory: &Path) -> Vec<i32> {
-    let own = std::fs::read_to_string(directory.join(PROCESSES)).unwrap_or_default();
-    let mut processes: Vec<i32> = own.lines().filter_map(|line| line.trim().parse().ok()).collect();
-    for child in children(directory) {
-        processes.extend(processes_below(&child));
-    }
+    let mut processes: Vec<i32> = Vec::new();
+    let read = |group: &OwnedFd| {
+        if let Ok(file) = openat(group, PROCESSES, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()) {
+            let own = io::read_to_string(std::fs::File::from(file)).unwrap_or_default();
+            processes.extend(own.lines().filter_map(|line| line.trim().parse::<i32>().ok()));
+        }
+    };
+    walk(directory, read, |_, _| {});
     // 0 is a process in another namespace. As an argument of `kill`, it would mean the agent's own group.
     processes.retain(|process| *process > 0);
     processes
@@ -289,5 +333,23 @@ mod tests {
         assert!(hierarchies.remove(group));
         assert!(!root.path().join("freezer/agent/pod1").exists());
         assert!(root.path().join("freezer/agent").exists());
+    }
+
+    #[test]
+    fn groups_beyond_the_longest_path_are_read_and_removed() {
+        let root = tempfile::tempdir().unwrap();
+        let top = root.path().join("pod");
+        std::fs::create_dir_all(top.join("sibling")).unwrap();
+        let mut deepest = OwnedFd::from(std::fs::File::open(&top).unwrap());
+        for _ in 0..1_000 {
+            rustix::fs::mkdirat(&deepest, "nested", Mode::RWXU).unwrap();
+            deepest = openat(&deepest, "nested", OFlags::RDONLY, Mode::empty()).unwrap();
+        }
+        let file = openat(&deepest, PROCESSES, OFlags::WRONLY | OFlags::CREATE, Mode::RWXU).unwrap();
+        rustix::io::write(file, b"7\n").unwrap();
+        assert_eq!(processes_below(&top), [7]);
+        unlinkat(&deepest, PROCESSES, AtFlags::empty()).unwrap();
+        remove_below(&top);
+        assert!(!top.exists());
     }
 }

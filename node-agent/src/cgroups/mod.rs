@@ -17,6 +17,7 @@ use crate::limits;
 use crate::pod::resources::QosClass;
 use std::collections::BTreeSet;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -162,18 +163,36 @@ impl PodGroups {
         if self.names.driver() == GroupDriver::Systemd {
             systemd::stop(&group.directory()).await?;
         }
+        self.kill(group.path()).await
+    }
+
+    /// Kills what is left of these containers of a pod.
+    pub(crate) async fn kill_containers(&self, uid: &str, ids: &[String]) -> io::Result<()> {
+        for class in QosClass::ALL.into_iter().filter(|_| !ids.is_empty()) {
+            let pod = self.names.pod(uid, class).path();
+            let (hierarchies, path) = (self.hierarchies.clone(), pod.clone());
+            for name in blocking(move || Ok(hierarchies.children(&path))).await? {
+                // With systemd, the name has a prefix and a suffix.
+                if name.split(['-', '.']).any(|part| ids.iter().any(|id| id == part)) {
+                    self.kill(pod.join(name)).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Kills the processes of a group, and removes it if the kernel allows that. An empty group must not keep a pod's files.
+    async fn kill(&self, group: PathBuf) -> io::Result<()> {
         let deadline = Instant::now() + limits::CONTROL_GROUP_TIMEOUT;
         loop {
-            let (hierarchies, path) = (self.hierarchies.clone(), group.path());
-            if blocking(move || Ok(hierarchies.remove(&path))).await? {
+            let (hierarchies, path, is_last) = (self.hierarchies.clone(), group.clone(), Instant::now() >= deadline);
+            if blocking(move || Ok(hierarchies.remove(&path) || is_last && hierarchies.processes(&path).is_empty()))
+                .await?
+            {
                 return Ok(());
             }
-            if Instant::now() >= deadline {
-                let count = self.hierarchies.processes(&group.path()).len();
-                let message = format!(
-                    "{count} processes are still running in {} after SIGKILL",
-                    group.as_parent()
-                );
+            if is_last {
+                let message = format!("processes are still running in /{} after SIGKILL", group.display());
                 return Err(io::Error::new(io::ErrorKind::ResourceBusy, message));
             }
             tokio::time::sleep(POLL_PERIOD).await;

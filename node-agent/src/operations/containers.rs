@@ -70,6 +70,9 @@ impl OperationContext {
         let (name, attempt) = (container.name.clone(), container.attempt);
         let resolved = async {
             self.await_policies(order).await?;
+            // A runtime that has lost its state lists containers as ended while they run.
+            self.kill_containers(order, &order.ended).await?;
+            self.require_volumes(&container).await?;
             let image = self.resolve_image(order, &mut container).await?;
             self.tell_missing_isolation(order, &container);
             self.tell_missing_labels(order, &name);
@@ -97,6 +100,28 @@ impl OperationContext {
             tracing::warn!(pod = %order.identity, %error, "log collectors will not find the container's log");
         }
         self.start_container(order, &id, &name, permit).await
+    }
+
+    async fn kill_containers(&self, order: &Order, ids: &[String]) -> Result<(), OrderFailure> {
+        let Some(groups) = &self.groups else { return Ok(()) };
+        let killed = groups.kill_containers(&order.identity.uid, ids).await;
+        killed.map_err(|error| failure("KillContainerError", error.to_string()))
+    }
+
+    /// Fails if a local volume has lost its directory since the pod's start. The runtime would make an empty one.
+    async fn require_volumes(&self, container: &ContainerConfig) -> Result<(), OrderFailure> {
+        let volumes = self.layout.volumes();
+        for mount in container
+            .mounts
+            .iter()
+            .filter(|mount| mount.host_path.parent() == Some(&volumes))
+        {
+            let directory = mount.host_path.clone();
+            let checked = tokio::task::spawn_blocking(move || volume::persistent::is_made(&directory)).await;
+            let checked = checked.unwrap_or_else(|error| Err(std::io::Error::other(error)));
+            checked.map_err(|error| failure("CreateContainerConfigError", error.to_string()))?;
+        }
+        Ok(())
     }
 
     /// Cleans up after a container that could not be created, and reports the failure.
@@ -303,7 +328,10 @@ impl OperationContext {
             .permits
             .without_interruption(self.runtime.start_container(id))
             .await;
-        self.release_sub_paths(order, name).await;
+        // A start that the runtime's death has cut off is repeated with the same mounts.
+        if started.is_ok() || self.runtime.has_ended(id).await.unwrap_or(false) {
+            self.release_sub_paths(order, name).await;
+        }
         if let Err(error) = started {
             let message = format!("Error: {}", error.one_line());
             self.tell_of(order, name, PodEvent::warning("Failed", message));
@@ -420,7 +448,14 @@ impl OperationContext {
         } else {
             grace
         };
-        let stopped = self.runtime.stop_container(id, left).await;
+        let mut stopping = self.runtime.stop_container(id, left);
+        let patience = left.saturating_add(limits::STOP_OVERRUN_MAX + limits::REAP_TIMEOUT);
+        if let Ok(stopped) = tokio::time::timeout(patience, &mut stopping).await {
+            return stopped.map_err(of_runtime("KillContainerError"));
+        }
+        // The container can have frozen its processes, or nested its groups deeper than the runtime follows.
+        let ids = [id.to_owned()];
+        let (stopped, _) = tokio::join!(stopping, self.kill_containers(order, &ids));
         stopped.map_err(of_runtime("KillContainerError"))
     }
 

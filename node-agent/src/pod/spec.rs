@@ -25,8 +25,6 @@ use trireme_proto::api::core::v1::{
 
 /// Maximum length of a host name, in bytes.
 const HOSTNAME_MAX_BYTES: usize = 63;
-/// Directory in a pod's directory with the termination messages, by container.
-pub(crate) const TERMINATION_DIRECTORY: &str = "termination";
 /// Annotation in which `kubectl apply` keeps a copy of the manifest.
 const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Size that an annotation takes in a message beside its key and value, in bytes.
@@ -386,12 +384,13 @@ fn termination_message(
     if path.is_empty() || is_taken || !input.node.isolates_files() {
         return Ok(None);
     }
-    let unsafe_name = |error: crate::paths::UnsafePath| ConfigProblem(error.to_string());
-    let pod = input.node.layout.pod(&input.identity.uid).map_err(unsafe_name)?;
-    let directory = join_component(&pod.join(TERMINATION_DIRECTORY), &container.name).map_err(unsafe_name)?;
+    let file = input
+        .node
+        .layout
+        .termination_file(&input.identity.uid, &container.name, attempt);
     Ok(Some(TerminationMessage {
         container_path: path.to_owned(),
-        host_path: directory.join(attempt.to_string()),
+        host_path: file.map_err(|error| ConfigProblem(error.to_string()))?,
         from_log: container.termination_message_policy == "FallbackToLogsOnError",
     }))
 }

@@ -217,7 +217,7 @@ impl Containerd {
         let is_same = std::fs::read_to_string(&path).is_ok_and(|present| present == configuration);
         let containerd = Self::new(config);
         containerd.record_running()?;
-        if is_same && containerd.answers().await {
+        if is_same && containerd.can_adopt().await {
             tracing::info!(socket = %containerd.config.socket().display(), "adopted the running containerd");
         } else {
             if !is_same {
@@ -335,6 +335,18 @@ impl Containerd {
         Hierarchies::of_machine().remove_empty(Path::new(&agent_group(&self.config.node)));
     }
 
+    /// Returns true if a containerd runs. Its socket does not tell: that is also open while it starts, and while it dies.
+    async fn can_adopt(&self) -> bool {
+        let deadline = Instant::now() + limits::CONTAINERD_START_TIMEOUT;
+        while self.answers().await && Instant::now() < deadline {
+            if self.runtime().image(PAUSE_IMAGE).await.is_ok() {
+                return true;
+            }
+            tokio::time::sleep(POLL_PERIOD).await;
+        }
+        false
+    }
+
     async fn answers(&self) -> bool {
         UnixStream::connect(self.config.socket()).await.is_ok()
     }
@@ -402,8 +414,12 @@ impl Containerd {
             self.record(pid.cast_signed())?;
         }
         let inventory = self.await_service(&mut child).await?;
-        leftovers::kill_forgotten(&agent_group(&self.config.node), &inventory);
-        leftovers.remove_unused(&inventory, &socket);
+        let group = agent_group(&self.config.node);
+        let tidy = move || {
+            leftovers::kill_forgotten(&group, &inventory);
+            leftovers.remove_unused(&inventory, &socket);
+        };
+        let _ = tokio::task::spawn_blocking(tidy).await;
         // The parent must wait for the child to avoid a zombie.
         tokio::spawn(async move { child.wait().await });
         Ok(())

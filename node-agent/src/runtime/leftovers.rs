@@ -94,7 +94,9 @@ pub(super) fn kill_forgotten(group: &str, inventory: &Inventory) {
         for name in hierarchies.children(&parent) {
             let group = parent.join(&name);
             if ended.contains(&name) {
-                tracing::warn!(id = name, "killing a container that containerd lists as ended");
+                if !hierarchies.processes(&group).is_empty() {
+                    tracing::warn!(id = name, "killing a container that containerd lists as ended");
+                }
                 hierarchies.remove(&group);
             } else if group.components().count() < CONTAINER_GROUP_DEPTH {
                 groups.push(group);

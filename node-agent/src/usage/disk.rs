@@ -4,9 +4,9 @@
 use crate::cgroups::GroupNames;
 use crate::convert::quantity_value;
 use crate::limits;
-use crate::paths::{Layout, join_component};
+use crate::paths::{Layout, TERMINATION_DIRECTORY, join_component};
 use crate::pod::resources::{MILLI_PER_UNIT, QosClass};
-use crate::pod::spec::{TERMINATION_DIRECTORY, spec_of};
+use crate::pod::spec::spec_of;
 use crate::pod::{References, hosts};
 use crate::pressure::storage::{self, PodDisk};
 use crate::pressure::{Signal, Supplies, Supply};

@@ -186,17 +186,25 @@ fn mark_of(directory: &Path) -> PathBuf {
     marks.join(directory.file_name().unwrap_or_default())
 }
 
-/// Makes the directory of a new volume. All users can write to it, until the pod sets another mode.
+/// Returns true if the volume has had its directory before.
 ///
 /// # Errors
 /// Fails if the volume has lost its directory. A database would otherwise start empty.
-pub(super) fn make(directory: &Path) -> io::Result<()> {
-    let mark = mark_of(directory);
-    if mark.exists() && !directory.try_exists()? {
+pub(crate) fn is_made(directory: &Path) -> io::Result<bool> {
+    let is_made = mark_of(directory).exists();
+    if is_made && !directory.try_exists()? {
         return Err(io::Error::other(format!(
             "{} is missing; mount its disk, or create the directory to start without data",
             directory.display()
         )));
+    }
+    Ok(is_made)
+}
+
+/// Makes the directory of a new volume. All users can write to it, until the pod sets another mode. Fails like [`is_made`].
+pub(super) fn make(directory: &Path) -> io::Result<()> {
+    if is_made(directory)? {
+        return Ok(());
     }
     // Data that a pod has synced must not lose its directory with the machine's power.
     if super::make_open_directory(directory)?
@@ -204,7 +212,7 @@ pub(super) fn make(directory: &Path) -> io::Result<()> {
     {
         File::open(parent)?.sync_all()?;
     }
-    std::fs::create_dir_all(mark)
+    std::fs::create_dir_all(mark_of(directory))
 }
 
 /// Removes the directory of a deleted volume with all data. Deletes nothing below a mount.
@@ -391,7 +399,8 @@ mod tests {
         make(&volume).unwrap();
         assert_eq!(mode(), OPEN_DIRECTORY_MODE);
         // An agent died before it could open the directory.
-        for (left, expected) in [(0, OPEN_DIRECTORY_MODE), (0o700, 0o700)] {
+        std::fs::remove_dir(mark_of(&volume)).unwrap();
+        for (left, expected) in [(0, OPEN_DIRECTORY_MODE), (0o700, 0o700), (0, 0)] {
             std::fs::set_permissions(&volume, Permissions::from_mode(left)).unwrap();
             make(&volume).unwrap();
             assert_eq!(mode(), expected);

@@ -87,7 +87,8 @@ fn is_up(state: &PodState) -> bool {
 fn may_use(state: &PodState, volume: &PersistentVolume) -> bool {
     let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
     let (Some(pod), Some(claim)) = (&state.pod, claim) else {
-        return !state.is_assigned;
+        let namespace = &state.identity.namespace;
+        return !state.is_assigned && claim.is_none_or(|claim| namespace.is_empty() || claim.namespace == *namespace);
     };
     let mut claims = spec_of(pod)
         .volumes

@@ -88,6 +88,7 @@ fn bench(post_start: Option<LifecycleHandler>, pre_stop: Option<LifecycleHandler
             counts: OperationCounts::default(),
         },
         order: Order {
+            ended: Vec::new(),
             identity: PodIdentity::default(),
             journal: None,
             turn: SaveTurn::default(),
