@@ -1828,7 +1828,9 @@ fn a_rule_can_restart_the_whole_pod() {
     assert_eq!(world.condition(condition), "False");
     world.exit("a", 42);
     assert_eq!(world.condition(condition), "True", "while the others end");
-    assert_eq!(world.settle(), ["stop b in 30 s", "image IfNotPresent", "run init 1"]);
+    // The agent ends between the journal and the stop.
+    world.observed.journal = world.plan().journal;
+    assert_eq!(world.settle(), ["stop b in 0 s", "image IfNotPresent", "run init 1"]);
     assert_eq!(world.condition(condition), "False");
     world.exit("init", 0);
     let steps = world.settle();

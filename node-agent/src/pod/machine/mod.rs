@@ -440,6 +440,9 @@ impl<'a> Machine<'a> {
     fn run_containers(&mut self, pod: &Pod, sandbox: &SandboxInfo) -> Option<Operation> {
         let spec = spec_of(pod);
         let policy = RestartPolicy::parse(&spec.restart_policy);
+        if let Some(stop) = self.restart_all(pod) {
+            return Some(stop);
+        }
         let resized = self.resize(pod);
         let mut operation = resized.or_else(|| self.start_debuggers(pod, sandbox));
         for container in &spec.init_containers {

@@ -1,9 +1,10 @@
 //! Decides what one container of a running pod needs next.
 
 use super::{Machine, grace_seconds, is_sidecar};
+use crate::journal::ContainerEnd;
 use crate::limits::TERMINATION_GRACE_MAX_SECONDS;
 use crate::pod::containers::{Run, exit_code_of_init, hidden_until, newest_run, next_attempt};
-use crate::pod::restart::{AfterEnd, RestartPolicy, next_start, restart_delay};
+use crate::pod::restart::{AfterEnd, RestartPolicy, can_restart_all, next_start, restart_delay};
 use crate::pod::spec::{container_config, image_volumes, pull_policy, sandbox_config, spec_of};
 use crate::pod::status::Waiting;
 use crate::pod::{ImageObservation, Operation, PullPolicy, Scope, VolumeObservation, resize};
@@ -29,6 +30,12 @@ fn has_other_image(container: &Container, of_run: &str) -> bool {
     !of_run.is_empty()
         && !of_run.starts_with("sha256:")
         && crate::image::normalise(&container.image).ok() != crate::image::normalise(of_run).ok()
+}
+
+fn exit_code_of(pod: &Pod, container: &Container, end: &ContainerEnd) -> i32 {
+    let mut init = spec_of(pod).init_containers.iter();
+    let is_init = !is_sidecar(container) && init.any(|init| init.name == container.name);
+    if is_init { exit_code_of_init(end) } else { end.exit_code }
 }
 
 impl Machine<'_> {
@@ -96,15 +103,12 @@ impl Machine<'_> {
                 is_running: false,
             }),
             Run::Ended(end) if end.attempt >= floor => {
-                let mut init = spec_of(pod).init_containers.iter();
-                let is_init = !is_sidecar(container) && init.any(|init| init.name == container.name);
-                let exit_code = if is_init { exit_code_of_init(end) } else { end.exit_code };
+                let exit_code = exit_code_of(pod, container, end);
                 match self.after_run(container, policy, (end.attempt, exit_code)) {
                     AfterEnd::Rest => Step::Done { exit_code },
                     AfterEnd::Restart if self.is_backing_off(container) => Step::Wait,
                     AfterEnd::Restart => self.start_step(pod, sandbox, container),
-                    AfterEnd::RestartAll if self.is_backing_off(container) => Step::Wait,
-                    AfterEnd::RestartAll => self.restart_all(pod),
+                    AfterEnd::RestartAll => Step::Wait,
                 }
             }
             Run::Never | Run::Ended(_) => self.start_step(pod, sandbox, container),
@@ -149,27 +153,51 @@ impl Machine<'_> {
         })
     }
 
-    /// Makes all containers run again in the same sandbox, init containers first. Stops those that run.
-    fn restart_all(&mut self, pod: &Pod) -> Step {
-        self.journal.initialized = false;
+    /// Makes all containers run again in the same sandbox if a rule asks for that (KEP-5532). Returns the stop of the earlier runs
+    /// until they have ended. They get no grace period.
+    pub(super) fn restart_all(&mut self, pod: &Pod) -> Option<Operation> {
         let spec = spec_of(pod);
-        let is_own = |name: &str| {
-            let mut all = spec.init_containers.iter().chain(&spec.containers);
-            all.any(|container| container.name == name)
-        };
-        for (name, entry) in &mut self.journal.containers {
-            if is_own(name) {
-                entry.floor = entry.attempt.saturating_add(1);
+        let all = || spec.init_containers.iter().chain(&spec.containers);
+        if !all().any(can_restart_all) {
+            return None;
+        }
+        // A run that is being created has no number in the journal yet.
+        if all().any(|container| self.asks_to_restart_all(pod, container))
+            && !all().any(|container| self.is_busy(&Scope::Container(container.name.clone())))
+        {
+            self.journal.initialized = false;
+            for container in all() {
+                if let Some(entry) = self.journal.containers.get_mut(&container.name) {
+                    entry.floor = entry.attempt.saturating_add(1);
+                }
             }
         }
-        let live = self.live_containers().filter(|info| is_own(&info.name));
-        let container_ids: Vec<String> = live.map(|info| info.id.clone()).collect();
-        if container_ids.is_empty() {
-            // The next decision starts the first one.
-            return Step::Wait;
-        }
-        let grace = Duration::from_secs(u64::try_from(grace_seconds(Some(pod))).unwrap_or(0));
-        Step::Do(Operation::StopContainers { container_ids, grace })
+        let is_outdated = |info: &&ContainerInfo| {
+            let entry = self.journal.containers.get(&info.name);
+            !self.journal.initialized && entry.is_some_and(|entry| info.attempt < entry.floor)
+        };
+        let container_ids: Vec<String> = self
+            .live_containers()
+            .filter(is_outdated)
+            .map(|info| info.id.clone())
+            .collect();
+        (!container_ids.is_empty()).then_some(Operation::StopContainers {
+            container_ids,
+            grace: Duration::ZERO,
+        })
+    }
+
+    fn asks_to_restart_all(&mut self, pod: &Pod, container: &Container) -> bool {
+        let Some(entry) = self.journal.containers.get(&container.name) else {
+            return false;
+        };
+        let Run::Ended(end) = newest_run(Some(entry), &self.input.observed.containers, &container.name) else {
+            return false;
+        };
+        let run = (end.attempt, exit_code_of(pod, container, end));
+        end.attempt >= entry.floor
+            && self.after_run(container, RestartPolicy::Never, run) == AfterEnd::RestartAll
+            && !self.is_backing_off(container)
     }
 
     /// Returns true while a container that ended must wait for its next start.
