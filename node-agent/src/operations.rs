@@ -81,7 +81,7 @@ pub(crate) struct Order {
     pub(crate) outdated: crate::pod::resize::Grants,
     /// Containers that may have to be stopped.
     pub(crate) targets: Targets,
-    /// Ids of the containers that the runtime lists as ended.
+    /// Ids of the containers and sandboxes that the runtime lists as ended.
     pub(crate) ended: Vec<String>,
 }
 
@@ -228,6 +228,17 @@ impl OperationContext {
 
     async fn operate(&self, operation: Operation, order: Order, permit: Permit) -> Result<(), OrderFailure> {
         let runtime = self.runtime.as_ref();
+        // A runtime that has lost its state lists containers as ended while they run.
+        if matches!(
+            operation,
+            Operation::RunContainer { .. }
+                | Operation::StopSandbox { .. }
+                | Operation::RemoveSandbox { .. }
+                | Operation::ReleaseVolumes
+        ) {
+            let killed = self.kill_containers(&order, &order.ended).await;
+            self.tell_failure(&order.identity, "FailedKillPod", KILLING, killed)?;
+        }
         match operation {
             Operation::PrepareVolumes => {
                 let identity = order.identity.clone();
@@ -275,7 +286,9 @@ impl OperationContext {
             }
             Operation::Resize(changes) => self.resize(&order, &changes).await,
             Operation::StopSandbox { sandbox_id } => {
-                let stopped = runtime.stop_sandbox(&sandbox_id).await;
+                let stopped = self
+                    .or_kill(&order, &sandbox_id, Duration::ZERO, runtime.stop_sandbox(&sandbox_id))
+                    .await;
                 let stopped = stopped.map_err(of_runtime("KillPodSandboxError"));
                 self.tell_failure(&order.identity, "FailedKillPod", KILLING, stopped)
             }
@@ -298,8 +311,8 @@ impl OperationContext {
                 }
                 Ok(())
             }
-            Operation::RemoveSandbox { sandbox_id } => runtime
-                .remove_sandbox(&sandbox_id)
+            Operation::RemoveSandbox { sandbox_id } => self
+                .or_kill(&order, &sandbox_id, Duration::ZERO, runtime.remove_sandbox(&sandbox_id))
                 .await
                 .map_err(of_runtime("RemovePodSandboxError")),
             Operation::ReleaseVolumes => {

@@ -337,6 +337,18 @@ impl PodState {
         }
     }
 
+    /// Returns the containers and sandboxes that the runtime lists as ended.
+    pub(in crate::agent) fn ended_ids(&self) -> Vec<String> {
+        let (containers, sandboxes) = (self.observed.containers.iter(), self.observed.sandboxes.iter());
+        let containers = containers
+            .filter(|info| info.state == ContainerState::Exited)
+            .map(|info| &info.id);
+        let sandboxes = sandboxes
+            .filter(|info| info.state == SandboxState::NotReady)
+            .map(|info| &info.id);
+        containers.chain(sandboxes).cloned().collect()
+    }
+
     /// Returns the containers that an operation may stop.
     pub(in crate::agent) fn targets(&self) -> Targets {
         let target = |info: &ContainerInfo| {

@@ -167,12 +167,16 @@ impl Hierarchies {
             // It may have ended.
             let _ = kill(Pid::from_raw(process), Signal::SIGKILL);
         }
-        if self.version == GroupVersion::V1 {
-            // A frozen process does not die, and a container can freeze its own groups.
-            walk(&self.of_controller("freezer", group), thaw, |_, _| {});
-        }
+        self.thaw(group);
         self.remove_empty(group);
         !self.exists(group)
+    }
+
+    /// Thaws a group and the groups below. In cgroup v1 a frozen process does not die, and a container can freeze its own groups.
+    pub(crate) fn thaw(&self, group: &Path) {
+        if self.version == GroupVersion::V1 {
+            walk(&self.of_controller("freezer", group), thaw, |_, _| {});
+        }
     }
 
     /// Removes a group and the groups below, except for those with processes.

@@ -166,6 +166,14 @@ impl PodGroups {
         self.kill(group.path()).await
     }
 
+    /// Thaws all groups of a pod. Containers that share their processes can freeze each other's.
+    pub(crate) async fn thaw(&self, uid: &str) {
+        for class in QosClass::ALL {
+            let (hierarchies, path) = (self.hierarchies.clone(), self.names.pod(uid, class).path());
+            let _ = tokio::task::spawn_blocking(move || hierarchies.thaw(&path)).await;
+        }
+    }
+
     /// Kills what is left of these containers of a pod.
     pub(crate) async fn kill_containers(&self, uid: &str, ids: &[String]) -> io::Result<()> {
         for class in QosClass::ALL.into_iter().filter(|_| !ids.is_empty()) {

@@ -70,8 +70,6 @@ impl OperationContext {
         let (name, attempt) = (container.name.clone(), container.attempt);
         let resolved = async {
             self.await_policies(order).await?;
-            // A runtime that has lost its state lists containers as ended while they run.
-            self.kill_containers(order, &order.ended).await?;
             self.require_volumes(&container).await?;
             let image = self.resolve_image(order, &mut container).await?;
             self.tell_missing_isolation(order, &container);
@@ -102,7 +100,7 @@ impl OperationContext {
         self.start_container(order, &id, &name, permit).await
     }
 
-    async fn kill_containers(&self, order: &Order, ids: &[String]) -> Result<(), OrderFailure> {
+    pub(super) async fn kill_containers(&self, order: &Order, ids: &[String]) -> Result<(), OrderFailure> {
         let Some(groups) = &self.groups else { return Ok(()) };
         let killed = groups.kill_containers(&order.identity.uid, ids).await;
         killed.map_err(|error| failure("KillContainerError", error.to_string()))
@@ -361,7 +359,8 @@ impl OperationContext {
             PodEvent::normal("Killing", "FailedPostStartHook".to_owned()),
         );
         let seconds = u64::try_from(grace_seconds(order.pod.as_deref())).unwrap_or(0);
-        let stopped = self.runtime.stop_container(id, Duration::from_secs(seconds)).await;
+        let grace = Duration::from_secs(seconds);
+        let stopped = self.or_kill(order, id, grace, runtime.stop_container(id, grace)).await;
         stopped.map_err(of_runtime("KillContainerError"))?;
         Err(failure("PostStartHookError", message))
     }
@@ -448,15 +447,31 @@ impl OperationContext {
         } else {
             grace
         };
-        let mut stopping = self.runtime.stop_container(id, left);
-        let patience = left.saturating_add(limits::STOP_OVERRUN_MAX + limits::REAP_TIMEOUT);
-        if let Ok(stopped) = tokio::time::timeout(patience, &mut stopping).await {
-            return stopped.map_err(of_runtime("KillContainerError"));
-        }
-        // The container can have frozen its processes, or nested its groups deeper than the runtime follows.
-        let ids = [id.to_owned()];
-        let (stopped, _) = tokio::join!(stopping, self.kill_containers(order, &ids));
+        let stopped = self
+            .or_kill(order, id, left, self.runtime.stop_container(id, left))
+            .await;
         stopped.map_err(of_runtime("KillContainerError"))
+    }
+
+    /// Waits for the stop of a container or sandbox. Kills its control group if the runtime takes much longer than `grace`: it can
+    /// have frozen its processes, or nested its groups deeper than the runtime follows.
+    pub(super) async fn or_kill<E>(
+        &self,
+        order: &Order,
+        id: &str,
+        grace: Duration,
+        mut stopping: impl Future<Output = Result<(), E>> + Unpin,
+    ) -> Result<(), E> {
+        let patience = grace.saturating_add(limits::STOP_OVERRUN_MAX + limits::REAP_TIMEOUT);
+        let in_time = tokio::time::timeout(patience, &mut stopping).await;
+        if let Some(groups) = self.groups.as_ref().filter(|_| !matches!(in_time, Ok(Ok(())))) {
+            groups.thaw(&order.identity.uid).await;
+        }
+        if let Ok(stopped) = in_time {
+            return stopped;
+        }
+        let ids = [id.to_owned()];
+        tokio::join!(stopping, self.kill_containers(order, &ids)).0
     }
 
     /// Writes the pod's hosts file. Changes it in place, because running containers have the file itself mounted.

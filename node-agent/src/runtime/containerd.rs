@@ -338,8 +338,9 @@ impl Containerd {
     /// Returns true if a containerd runs. Its socket does not tell: that is also open while it starts, and while it dies.
     async fn can_adopt(&self) -> bool {
         let deadline = Instant::now() + limits::CONTAINERD_START_TIMEOUT;
-        while self.answers().await && Instant::now() < deadline {
-            if self.runtime().image(PAUSE_IMAGE).await.is_ok() {
+        while self.answers().await {
+            // One that needs longer to read its state would never finish if each agent replaced it.
+            if self.runtime().image(PAUSE_IMAGE).await.is_ok() || Instant::now() >= deadline {
                 return true;
             }
             tokio::time::sleep(POLL_PERIOD).await;

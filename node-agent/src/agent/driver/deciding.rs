@@ -6,7 +6,6 @@ use crate::events;
 use crate::limits;
 use crate::operations::Order;
 use crate::pod::{Input, Operation, Plan, Scope, machine, resize};
-use crate::runtime::ContainerState;
 use crate::session::reporter::Reporter;
 use crate::time::{Now, Tick};
 use std::collections::BTreeMap;
@@ -172,13 +171,11 @@ impl Driver {
         }
         let turn = state.saves.next();
         let outdated = plan.journal.outdated.iter();
-        let containers = state.observed.containers.iter();
-        let ended = containers.filter(|container| container.state == ContainerState::Exited);
         let order = Order {
             identity: state.identity.clone(),
             turn: turn.clone(),
             targets: state.targets(),
-            ended: ended.map(|container| container.id.clone()).collect(),
+            ended: state.ended_ids(),
             outdated: outdated.map(|(name, run)| (name.clone(), run.has.clone())).collect(),
             journal: must_save.then(|| plan.journal.clone()),
             operation: plan.operation.clone(),
