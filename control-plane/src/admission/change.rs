@@ -25,6 +25,7 @@ use super::{
         AdmissionContext, AdmittedChange, ChangeOutcome, is_finished, namespace_finalizers, not_admitted, place,
         refuse_escalation, refuse_if_any,
     },
+    device_claims,
     owners::{Owners, own_changed},
     signers,
 };
@@ -270,7 +271,9 @@ impl PreparedChange {
         if part == Subresource::Status && is_outcome_changed(&*object, old) {
             signers::refuse_request(permit, &*object, "sign")?;
         }
-        if part != Subresource::Status {
+        if part == Subresource::Status {
+            device_claims::refuse_status(permit, &*object, old)?;
+        } else {
             ask_plugins(&*object, old, is_sent, &context)?;
         }
         // A namespace's own finalizers go by a subresource; the namespace controller, which alone works for them, may

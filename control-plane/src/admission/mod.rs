@@ -7,6 +7,7 @@ pub(crate) mod admit;
 pub(crate) mod change;
 mod cluster_settings;
 mod decode;
+mod device_claims;
 pub(crate) mod owners;
 mod signers;
 

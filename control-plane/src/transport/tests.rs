@@ -6,6 +6,7 @@ mod attackers;
 mod authority;
 mod bounds;
 mod clients;
+mod device_claims;
 mod issuers;
 mod joining;
 mod long_requests;

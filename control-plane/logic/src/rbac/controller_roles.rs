@@ -196,7 +196,7 @@ pub(super) const CONTROLLER_ROLES: &[(&str, &str)] = &[
         "read core pods
          update core pods/finalizers
          create,delete,get,list,watch resource.k8s.io resourceclaims
-         patch,update resource.k8s.io resourceclaims,resourceclaims/status
+         patch,update resource.k8s.io resourceclaims,resourceclaims/binding,resourceclaims/status
          patch,update core pods/status
          events",
     ),

@@ -199,6 +199,7 @@ const CLUSTER_ROLES: &[DefaultRole] = &[
          read core namespaces
          read resource.k8s.io deviceclasses,resourceslices
          get,list,patch,update,watch resource.k8s.io resourceclaims,resourceclaims/status
+         patch,update resource.k8s.io resourceclaims/binding
          get,list,patch,update,watch core pods/finalizers",
     ),
     role(

@@ -10,11 +10,24 @@ use super::{
 const BUNDLES: &str = "/apis/certificates.k8s.io/v1beta1/clustertrustbundles";
 const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1";
 
+/// Gives a user these rules in all namespaces.
+pub(super) async fn grant(server: &TestServer, name: &str, rules: &Value) {
+    let admin = Caller::certified(Profile::admin());
+    let role = json!({"metadata": {"name": name}, "rules": rules});
+    let binding = json!({
+        "metadata": {"name": name}, "subjects": [{"kind": "User", "name": name}],
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": name},
+    });
+    for (resource, object) in [("clusterroles", role), ("clusterrolebindings", binding)] {
+        let (code, answer) = admin.ask(server, &format!("POST {ROLES}/{resource}"), &object).await;
+        assert_eq!(code, 201, "{answer}");
+    }
+}
+
 #[tokio::test]
 async fn trust_bundles_of_a_signer_need_its_permission() {
     let server = TestServer::start().await;
     create_default_roles(&server).await;
-    let admin = Caller::certified(Profile::admin());
     let writes = json!({
         "apiGroups": ["certificates.k8s.io"], "resources": ["clustertrustbundles"], "verbs": ["create", "get", "patch"],
     });
@@ -23,15 +36,7 @@ async fn trust_bundles_of_a_signer_need_its_permission() {
         "verbs": ["attest"],
     });
     for (name, rules) in [("ann", json!([writes, attests])), ("bob", json!([writes]))] {
-        let role = json!({"metadata": {"name": name}, "rules": rules});
-        let binding = json!({
-            "metadata": {"name": name}, "subjects": [{"kind": "User", "name": name}],
-            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": name},
-        });
-        for (resource, object) in [("clusterroles", role), ("clusterrolebindings", binding)] {
-            let (code, answer) = admin.ask(&server, &format!("POST {ROLES}/{resource}"), &object).await;
-            assert_eq!(code, 201, "{answer}");
-        }
+        grant(&server, name, &rules).await;
     }
     let bundle = |name: &str, signer: &str| {
         let spec = json!({"signerName": signer, "trustBundle": server.authority.certificate_pem()});
