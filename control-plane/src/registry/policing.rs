@@ -10,8 +10,8 @@ use trireme_logic::{
     kinds::{self, Catalogue},
     object::{KindOps, Object, ObjectKey},
     policies::{
-        Binding, Bound, Complaint, Findings, Frame, MutatingPolicy, ParamQuery, Verdict, configuration_error,
-        params_of, refusal, without_params,
+        Binding, Bound, Complaint, Frame, MutatingPolicy, ParamQuery, Verdict, configuration_error, params_of, refusal,
+        without_params,
     },
     webhooks::Reinvocations,
 };
@@ -186,7 +186,7 @@ impl Reviewer<'_> {
             {
                 let shown = show(*position).await?;
                 let findings = self.with_reviewed(&shown, &namespace, |reviewed| policy.check(reviewed, params));
-                let findings = findings.or_else(|error| Findings::unanswered(binding, error.message()).ok_or(error))?;
+                let findings = findings.or_else(|error| policy.unanswered(binding, error.message()).ok_or(error))?;
                 verdict.add(&policy.frame, binding, findings);
             }
         }

@@ -41,18 +41,6 @@ pub struct Findings {
     pub annotation_failures: Vec<String>,
 }
 
-impl Findings {
-    /// Returns a failure for a policy whose evaluation has no answer. `None` if the binding can deny: the request must be repeated.
-    #[must_use]
-    pub fn unanswered(binding: &Binding, why: &str) -> Option<Self> {
-        let can_deny = binding.actions.iter().any(|action| action == DENY);
-        (!can_deny).then(|| Self {
-            failures: vec![Failure::of_policy(0, why.to_owned())],
-            ..Self::default()
-        })
-    }
-}
-
 /// A rule that refuses a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
@@ -97,6 +85,17 @@ impl ValidatingPolicy {
                 .collect(),
             frame,
         }
+    }
+
+    /// Returns a failure for an evaluation without answer. `None` if the request must be repeated: the binding can deny it, or its
+    /// audit record would lack annotations.
+    #[must_use]
+    pub fn unanswered(&self, binding: &Binding, why: &str) -> Option<Findings> {
+        let can_deny = binding.actions.iter().any(|action| action == DENY);
+        (!can_deny && self.annotations.is_empty()).then(|| Findings {
+            failures: vec![Failure::of_policy(0, why.to_owned())],
+            ..Findings::default()
+        })
     }
 
     /// Checks a request with the parameters of a binding, which are `null` if there are none.
@@ -229,7 +228,14 @@ mod tests {
 
     #[test]
     fn an_unanswered_policy_stops_only_a_request_that_it_could_deny() {
-        for (actions, failures) in [(["Audit", "Warn"], Some(1)), (["Audit", "Deny"], None)] {
+        for (actions, annotations, failures) in [
+            (["Audit", "Warn"], 0, Some(1)),
+            (["Audit", "Deny"], 0, None),
+            (["Audit", "Warn"], 1, None),
+        ] {
+            let annotations = vec![serde_json::json!({"key": "a", "valueExpression": "'b'"}); annotations];
+            let policy = serde_json::json!({"spec": {"auditAnnotations": annotations}});
+            let policy = ValidatingPolicy::new(&serde_json::from_value(policy).unwrap());
             let binding = Binding {
                 name: "all".into(),
                 criteria: None,
@@ -237,7 +243,7 @@ mod tests {
                 actions: actions.map(String::from).into(),
             };
             assert_eq!(
-                Findings::unanswered(&binding, "busy").map(|found| found.failures.len()),
+                policy.unanswered(&binding, "busy").map(|found| found.failures.len()),
                 failures
             );
         }
