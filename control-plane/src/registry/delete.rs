@@ -321,8 +321,10 @@ fn mark(meta: &mut ObjectMeta, grace_seconds: i64, now: Timestamp) {
     // A shorter period counts from the first deletion.
     let first = meta.deletion_timestamp.zip(meta.deletion_grace_period_seconds);
     let began = first.map_or(now.as_second(), |(end, seconds)| end.seconds.saturating_sub(seconds));
+    // A later deadline would make the pod's tokens valid again.
+    let latest = first.map_or(i64::MAX, |(end, _)| end.seconds);
     meta.deletion_timestamp = Some(Time {
-        seconds: began.saturating_add(grace_seconds).max(now.as_second()),
+        seconds: began.saturating_add(grace_seconds).max(now.as_second()).min(latest),
         nanos: 0,
     });
     meta.deletion_grace_period_seconds = Some(grace_seconds);
@@ -338,7 +340,7 @@ mod tests {
     #[test]
     fn a_shorter_period_counts_from_the_first_deletion() {
         let mut meta = ObjectMeta::default();
-        for (now, period, end) in [(100, 30, 130), (105, 29, 129), (110, 2, 110)] {
+        for (now, period, end) in [(100, 30, 130), (105, 29, 129), (110, 2, 110), (200, 1, 110)] {
             mark(&mut meta, period, Timestamp::from_second(now).unwrap());
             assert_eq!(meta.deletion_timestamp.unwrap().seconds, end);
         }
