@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::OnceLock,
+    sync::{Arc, OnceLock},
 };
 
 use prost::Message;
@@ -86,7 +86,7 @@ impl PeerSelector {
 struct Scope {
     sets: BTreeMap<u64, PeerSelector>,
     /// Indexes of the namespace selectors and of the pod selectors. They are made for the first pod.
-    indexes: OnceLock<[SelectorIndex; 2]>,
+    indexes: Arc<OnceLock<[SelectorIndex; 2]>>,
 }
 
 impl Scope {
@@ -182,6 +182,20 @@ impl PeerSets {
             .is_none()
     }
 
+    /// Takes over the indexes of the scopes that have the same sets in `earlier`.
+    pub(crate) fn with_indexes_of(mut self, earlier: &Self) -> Self {
+        for (name, scope) in &mut self.0 {
+            if let Some(known) = earlier
+                .0
+                .get(name)
+                .filter(|known| known.sets.keys().eq(scope.sets.keys()))
+            {
+                scope.indexes = Arc::clone(&known.indexes);
+            }
+        }
+        self
+    }
+
     /// Returns the sets that `other` does not have.
     pub(crate) fn without(&self, other: &Self) -> Self {
         let (mut rest, known) = (Self::default(), other.numbers());
@@ -230,8 +244,6 @@ impl PeerSets {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use serde_json::json;
 
     use super::*;

@@ -105,7 +105,8 @@ impl NetworkState {
             items::keys_for(change, world, &self.sets, &mut keys);
             policies_changed |= change.of::<NetworkPolicy>().is_some();
         }
-        let policies = policies_changed.then(|| (PeerSets::of(world), Omissions::of(world)));
+        let policies =
+            policies_changed.then(|| (PeerSets::of(world).with_indexes_of(&self.sets), Omissions::of(world)));
         if let Some((sets, omissions)) = &policies {
             keys.extend(self.omissions.differing(omissions).cloned().map(ItemKey::Policy));
             keys.extend(self.members_of(&self.sets.without(sets).numbers()));
