@@ -517,6 +517,12 @@ pub const WORKER_DEBT_MAX: Duration = Duration::from_secs(60);
 /// Number of due keys from which the controllers drop those of deleted objects. Twice the number of the remaining keys is added.
 pub const DUE_KEYS_MAX: usize = 100_000;
 
+/// Number of due keys of deleted objects up to which a namespace keeps them.
+pub const DEAD_KEYS_KEPT: usize = 10_000;
+
+/// Maximum number of removed volumes and expanded claims in one report of a node.
+pub const REPORTED_VOLUMES_MAX: usize = 4_096;
+
 /// Estimated memory of the replaced objects that wait for one loop, in bytes. Half the memory of all objects is added, because a loop
 /// that is further behind reads all of them.
 pub const CHANGE_QUEUE_BYTES: usize = 64 << 20;

@@ -4,7 +4,14 @@
 //! measured. The steps of a tenant that exceeds its share run on other threads, a few at a time, where the kernel can interrupt them.
 
 use std::{
-    cell::Cell, future::poll_fn, num::NonZero, pin::Pin, sync::LazyLock, task::Poll, thread::available_parallelism,
+    cell::Cell,
+    future::poll_fn,
+    hash::{BuildHasher as _, RandomState},
+    num::NonZero,
+    pin::Pin,
+    sync::LazyLock,
+    task::Poll,
+    thread::available_parallelism,
     time::Duration,
 };
 
@@ -44,7 +51,9 @@ impl WorkerShare {
     }
 
     pub(crate) fn of(flow: Flow) -> &'static Self {
-        &SHARES[flow.0 as usize % SHARES.len()]
+        // A tenant could otherwise choose a name that has the share of its victim.
+        static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        &SHARES[KEY.hash_one(flow.0) as usize % SHARES.len()]
     }
 
     /// Runs `work` within this share. The task must go on polling, because a granted thread is lost to the flow until then.
@@ -59,10 +68,13 @@ impl WorkerShare {
                 None
             };
             let step = poll_fn(|context| {
-                let began = counted_time();
+                let (began, counted, uncounted) = (Instant::now(), counted_time(), UNCOUNTED.get());
                 let mut poll = || work.as_mut().poll(context);
                 let polled = if thread.is_some() { block_in_place(poll) } else { poll() };
-                self.charge(counted_time().saturating_sub(began));
+                let computed = counted_time().saturating_sub(counted);
+                // On a busy machine, a step holds its worker for much longer than it computes.
+                let is_held = computed > WORKER_STEP_FREE && UNCOUNTED.get() == uncounted;
+                self.charge(if is_held { began.elapsed() } else { computed });
                 Poll::Ready(polled)
             });
             if let Poll::Ready(output) = step.await {

@@ -259,14 +259,14 @@ impl Driver {
                     }
                 }
             });
+            if self.queue.is_overgrown() {
+                self.touch_everything();
+            }
         }
         for (controller, searches) in searches.iter().enumerate() {
             if searches.has_skipped {
                 self.items_of(controller).for_each(|item| self.queue.touch(item));
             }
-        }
-        if self.queue.is_overgrown() {
-            self.touch_everything();
         }
     }
 

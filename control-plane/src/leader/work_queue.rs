@@ -11,7 +11,7 @@ use std::{
 use tokio::time::Instant;
 use trireme_logic::object::ObjectKey;
 
-use crate::limits::{DUE_KEYS_MAX, RECONCILE_RETRY_INITIAL_MS, RECONCILE_RETRY_MAX_MS};
+use crate::limits::{DEAD_KEYS_KEPT, DUE_KEYS_MAX, RECONCILE_RETRY_INITIAL_MS, RECONCILE_RETRY_MAX_MS};
 
 /// A key of one controller.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,10 +100,16 @@ impl WorkQueue {
         self.due.len() > DUE_KEYS_MAX + 2 * self.live_keys
     }
 
-    /// Queues all keys, and drops and returns the due keys that are not among them. The others keep their places.
+    /// Queues all keys. Drops and returns the other due keys of namespaces that have many. Few stay, because some deletions have
+    /// effects that no later pass finds.
     pub(super) fn resync(&mut self, all: BTreeSet<WorkItem>) -> VecDeque<WorkItem> {
-        let (live, dead) = self.due.drain(..).partition(|item| all.contains(item));
-        (self.due, self.live_keys) = (live, all.len());
+        let mut others: BTreeMap<&str, usize> = BTreeMap::new();
+        for item in self.is_due.difference(&all) {
+            *others.entry(&item.key.namespace).or_default() += 1;
+        }
+        let stays = |item: &WorkItem| all.contains(item) || others[item.key.namespace.as_str()] <= DEAD_KEYS_KEPT;
+        let (kept, dead): (VecDeque<_>, _) = self.due.drain(..).partition(stays);
+        (self.live_keys, self.due) = (all.len().max(kept.len()), kept);
         for item in &dead {
             self.is_due.remove(item);
             self.failures.remove(item);
@@ -355,6 +361,7 @@ mod tests {
         assert!(queue.is_overgrown());
         assert_eq!(queue.resync([item("new"), item("old")].into()).len(), DUE_KEYS_MAX);
         queue.touch(item("0"));
+        assert!(queue.resync(BTreeSet::new()).is_empty(), "few keys stay");
         let taken: Vec<WorkItem> = std::iter::from_fn(|| queue.take()).collect();
         assert_eq!(taken, ["old", "new", "0"].map(item));
     }

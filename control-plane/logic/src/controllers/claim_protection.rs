@@ -24,13 +24,15 @@ impl Controller for ClaimProtection {
         "persistentvolumeclaim-protection-controller"
     }
 
-    fn keys_for(&self, change: &Change, _world: &World, keys: &mut BTreeSet<ObjectKey>) {
+    fn keys_for(&self, change: &Change, world: &World, keys: &mut BTreeSet<ObjectKey>) {
         if change.of::<PersistentVolumeClaim>().is_some() {
             keys.insert(change.key.clone());
         } else if let Some((Some(old), new)) = change.of::<Pod>()
             && new.is_none_or(is_shut_down)
         {
-            keys.extend(storage::claim_keys_of(old));
+            keys.extend(
+                storage::claim_keys_of(old).filter(|claim| world.get::<PersistentVolumeClaim>(claim).is_some()),
+            );
         }
     }
 

@@ -35,7 +35,7 @@ impl Controller for ResourceClaimController {
     fn keys_for(&self, change: &Change, world: &World, keys: &mut BTreeSet<ObjectKey>) {
         if let Some((old, new)) = change.of::<Pod>() {
             for pod in old.into_iter().chain(new) {
-                add_keys(pod, keys);
+                add_keys(world, pod, keys);
             }
         } else if let Some((old, new)) = change.of::<ResourceClaim>() {
             keys.insert(change.key.clone());
@@ -55,7 +55,7 @@ impl Controller for ResourceClaimController {
 
     fn all_keys(&self, world: &World) -> BTreeSet<ObjectKey> {
         let mut keys: BTreeSet<ObjectKey> = world.list::<ResourceClaim>("").map(owners::key_of).collect();
-        world.list::<Pod>("").for_each(|pod| add_keys(pod, &mut keys));
+        world.list::<Pod>("").for_each(|pod| add_keys(world, pod, &mut keys));
         keys
     }
 
@@ -75,10 +75,12 @@ impl Controller for ResourceClaimController {
     }
 }
 
-fn add_keys(pod: &Pod, keys: &mut BTreeSet<ObjectKey>) {
+/// Adds a pod with claims, and those of them that exist. It can name thousands of others.
+fn add_keys(world: &World, pod: &Pod, keys: &mut BTreeSet<ObjectKey>) {
     let key = owners::key_of(pod);
     for used in device_claims::claims_of(pod) {
-        keys.extend(used.claim.map(|claim| ObjectKey::new(key.namespace.as_str(), claim)));
+        let claim = used.claim.map(|claim| ObjectKey::new(key.namespace.as_str(), claim));
+        keys.extend(claim.filter(|claim| world.get::<ResourceClaim>(claim).is_some()));
         keys.insert(key.clone());
     }
 }
@@ -313,5 +315,15 @@ mod tests {
             assert_eq!(pods::spec(&second).node_name, "node-1", "seed {seed}");
             assert_eq!(harness.store.list::<ResourceClaim>("default").count(), 1);
         }
+    }
+
+    #[test]
+    fn absent_claims_get_no_keys() {
+        let claims = serde_json::json!([{"name": "a", "resourceClaimName": "absent"}]);
+        let pod =
+            serde_json::json!({"metadata": {"namespace": "shop", "name": "web"}, "spec": {"resourceClaims": claims}});
+        let mut keys = BTreeSet::new();
+        add_keys(&World::new(), &serde_json::from_value(pod).unwrap(), &mut keys);
+        assert_eq!(keys, [ObjectKey::new("shop", "web")].into());
     }
 }

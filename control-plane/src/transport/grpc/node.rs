@@ -58,8 +58,8 @@ use crate::{
     handlers::AccountTokens,
     limits::{
         AGENT_VERSION_LOGGED_CHARS, ASSIGNMENTS_DEBOUNCE, FEED_MESSAGE_BYTES, NODE_HEARTBEAT_PERIOD,
-        NODE_MESSAGE_MAX_BYTES, OPEN_REQUEST_BYTES, SESSION_COMMANDS_IN_FLIGHT, STATUS_REPORTS_CONCURRENT,
-        STATUS_REPORTS_CONCURRENT_BYTES,
+        NODE_MESSAGE_MAX_BYTES, OPEN_REQUEST_BYTES, REPORTED_VOLUMES_MAX, SESSION_COMMANDS_IN_FLIGHT,
+        STATUS_REPORTS_CONCURRENT, STATUS_REPORTS_CONCURRENT_BYTES,
     },
     nodes::{
         access::name_in,
@@ -208,6 +208,10 @@ impl NodeAgent for NodeAgentService {
         request: Request<ReportStatusRequest>,
     ) -> Result<Response<ReportStatusResponse>, Status> {
         let permit = node_permit(&request)?;
+        if request.get_ref().removed_volumes.len() + request.get_ref().expanded_claims.len() > REPORTED_VOLUMES_MAX {
+            let message = format!("a report can name at most {REPORTED_VOLUMES_MAX} volumes and claims");
+            return Err(ApiError::bad_request(message).into());
+        }
         let _slot = self.admit_call(&permit)?;
         self.require_agent(&permit).await?;
         let bytes = bytes_at_a_time(&request.get_ref().pods);

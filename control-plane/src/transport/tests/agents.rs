@@ -324,6 +324,11 @@ async fn an_agent_acts_for_its_node_only_after_it_has_registered() {
             .await
             .expect("stored");
         pods(&agent.client).create(&mirror).await.expect("created");
+        let mut long = ReportStatusRequest::default();
+        long.expanded_claims
+            .resize_with(crate::limits::REPORTED_VOLUMES_MAX + 1, Default::default);
+        let refused = stub.report_status(long).await.expect_err("too many");
+        assert!(refused.message().contains("at most"), "{refused}");
     }
 }
 
