@@ -234,7 +234,7 @@ mod tests {
             (["Audit", "Warn"], 1, None),
         ] {
             let annotations = vec![serde_json::json!({"key": "a", "valueExpression": "'b'"}); annotations];
-            let policy = serde_json::json!({"spec": {"auditAnnotations": annotations}});
+            let policy = serde_json::json!({"metadata": {"name": "a"}, "spec": {"auditAnnotations": annotations}});
             let policy = ValidatingPolicy::new(&serde_json::from_value(policy).unwrap());
             let binding = Binding {
                 name: "all".into(),
