@@ -202,15 +202,26 @@ async fn a_container_that_the_runtime_has_forgotten_does_not_run_twice() {
 async fn a_container_does_not_run_twice_after_the_loss_of_its_state_and_its_shim() {
     on_containerd(|cluster, config| async move {
         let agent = Agent::start(&config);
-        cluster.put_pod(&pod("orphan", "Always", &[]));
-        let (id, _) = started_at(&reported(&cluster, "uid-orphan", is_ready).await);
-        let id = id.trim_start_matches("containerd://");
-        let shim = parent_of_processes(&groups("poduid-orphan")[0]).unwrap();
-        std::fs::remove_dir_all(Path::new("/run/containerd/runc/k8s.io").join(id)).unwrap();
-        kill(Pid::from_raw(shim), Signal::SIGKILL).unwrap();
-        let is_replaced = |status: &PodStatus| is_ready(status) && main_container(status).restart_count > 0;
-        reported(&cluster, "uid-orphan", is_replaced).await;
-        assert!(groups(id).is_empty());
+        for (name, policy) in [("orphan", "Always"), ("orphan-job", "Never")] {
+            let uid = format!("uid-{name}");
+            cluster.put_pod(&pod(name, policy, &[]));
+            let (id, _) = started_at(&reported(&cluster, &uid, is_ready).await);
+            let id = id.trim_start_matches("containerd://");
+            let shim = parent_of_processes(&groups(&format!("pod{uid}"))[0]).unwrap();
+            std::fs::remove_dir_all(Path::new("/run/containerd/runc/k8s.io").join(id)).unwrap();
+            kill(Pid::from_raw(shim), Signal::SIGKILL).unwrap();
+            if policy == "Always" {
+                reported(&cluster, &uid, |status| {
+                    is_ready(status) && main_container(status).restart_count > 0
+                })
+                .await;
+                assert!(groups(id).is_empty());
+            }
+            eventually("the lost container is killed", || async {
+                groups(id).is_empty().then_some(())
+            })
+            .await;
+        }
         agent.stop().await;
     })
     .await;

@@ -380,6 +380,8 @@ impl<'a> Machine<'a> {
             }
             return Some(stop);
         }
+        // A finished pod does not stop a dead sandbox. The release of its volumes kills what the runtime has lost with it.
+        self.journal.holds_volumes |= !self.input.observed.sandboxes.is_empty();
         if self.finish_if_done(pod) {
             return self.wind_down(pod);
         }
