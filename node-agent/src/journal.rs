@@ -40,7 +40,7 @@ pub(crate) struct PodJournal {
     pub(crate) termination: Option<Termination>,
     /// The pod's directories may exist.
     pub(crate) has_data: bool,
-    /// Storage drivers or the agent may have mounted volumes for the pod, or it has an emptyDir volume.
+    /// Storage drivers or the agent may have mounted volumes for the pod, or it has an emptyDir volume, or has lost a sandbox.
     pub(crate) holds_volumes: bool,
     /// The pod comes from a manifest on the node, which alone decides on its end.
     pub(crate) is_static: bool,

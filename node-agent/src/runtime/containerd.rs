@@ -339,11 +339,11 @@ impl Containerd {
     async fn can_adopt(&self) -> bool {
         let deadline = Instant::now() + limits::CONTAINERD_START_TIMEOUT;
         while self.answers().await {
-            // One that needs longer to read its state would never finish if each agent replaced it.
-            if self.runtime().image(PAUSE_IMAGE).await.is_ok() || Instant::now() >= deadline {
-                return true;
+            match tokio::time::timeout(limits::CONTAINERD_START_TIMEOUT, self.runtime().image(PAUSE_IMAGE)).await {
+                Ok(Err(_)) if Instant::now() < deadline => tokio::time::sleep(POLL_PERIOD).await,
+                // One that needs longer to read its state would never finish if each agent replaced it.
+                answered => return answered.is_ok(),
             }
-            tokio::time::sleep(POLL_PERIOD).await;
         }
         false
     }
