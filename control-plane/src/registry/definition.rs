@@ -1,6 +1,6 @@
 //! Lets objects of custom kinds be created only while the definition of their kind exists and is not being deleted.
 
-use trireme_logic::{kind::KindInfo, object::ObjectKey};
+use trireme_logic::{kind::KindInfo, kinds, object::ObjectKey};
 use trireme_proto::v1::ResourceRef;
 use trireme_store::kv::{Compare, Consistency, RangeRequest, Revision};
 
@@ -16,7 +16,10 @@ impl Registry {
     /// Returns the revision whose definitions a request must see. For an unknown resource it asks the leader, because another server
     /// can have stored its objects already. Strangers cause no such call.
     pub(crate) async fn revision_for(&self, identity: &Identity, resource: &ResourceRef) -> Revision {
-        if identity.role() != Role::Anonymous && identity.authorizer().lacks_definition(resource) {
+        if identity.role() != Role::Anonymous
+            && identity.authorizer().lacks_definition(resource)
+            && kinds::metrics_by_resource(&resource.group, &resource.version, &resource.resource).is_none()
+        {
             // The read waits until this server has caught up.
             let _ = tokio::time::timeout(PERMISSIONS_WAIT, latest_revision(&*self.kv)).await;
         }
