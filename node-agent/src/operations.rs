@@ -18,7 +18,7 @@ use crate::logs::remove_log;
 use crate::network::local::SharedLocalPods;
 use crate::network::pod_filter::PolicyBarrier;
 use crate::network::state::SharedNetwork;
-use crate::paths::Layout;
+use crate::paths::{Layout, blocking};
 use crate::plugins::Plugins;
 use crate::plugins::csi::MountOrder;
 use crate::pod::spec::spec_of;
@@ -367,13 +367,12 @@ impl OperationContext {
     /// Frees the memory and the disk space of the volumes that the agent has made for a finished pod.
     async fn release_own_volumes(&self, uid: String, pod: Option<Arc<Pod>>) -> Result<(), OrderFailure> {
         let layout = self.layout.clone();
-        let released = tokio::task::spawn_blocking(move || {
+        let released = blocking(move || {
             let volumes = pod.as_deref().map_or(&[][..], |pod| &spec_of(pod).volumes);
             volume::release(&layout, &uid, volumes)
         });
         released
             .await
-            .unwrap_or_else(|error| Err(std::io::Error::other(error)))
             .map_err(|error| failure("UnmountVolumeError", error.to_string()))
     }
 
@@ -394,10 +393,8 @@ impl OperationContext {
             released.map_err(of_runtime("RemoveDataError"))?;
         }
         let layout = self.layout.clone();
-        let removed = tokio::task::spawn_blocking(move || volume::remove(&layout, &pod)).await;
-        removed
-            .unwrap_or_else(|error| Err(std::io::Error::other(error)))
-            .map_err(|error| failed("cannot remove the pod's files", error))
+        let removed = blocking(move || volume::remove(&layout, &pod)).await;
+        removed.map_err(|error| failed("cannot remove the pod's files", error))
     }
 
     /// Creates an event for a failure of the whole pod, and returns the failure.

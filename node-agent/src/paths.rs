@@ -91,6 +91,13 @@ pub(crate) fn volume_marks(volumes: &Path) -> PathBuf {
     volumes.with_extension("used")
 }
 
+/// Works on files outside the worker threads. A panic becomes an error.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
 /// Finds an installed program.
 pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let search = std::env::var_os("PATH").unwrap_or_default();

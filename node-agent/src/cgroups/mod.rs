@@ -14,6 +14,7 @@ pub(crate) use names::{GroupName, GroupNames, agent_group};
 pub(crate) use settings::{CPU_PERIOD_MICROS, GroupSettings, GroupVersion, cpu_quota_micros, cpu_shares};
 
 use crate::limits;
+use crate::paths::blocking;
 use crate::pod::resources::QosClass;
 use std::collections::BTreeSet;
 use std::io;
@@ -233,8 +234,4 @@ impl PodGroups {
         }
         Ok(())
     }
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }

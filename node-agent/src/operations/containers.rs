@@ -5,6 +5,7 @@ use super::{OperationContext, Order, OrderFailure, failure, of_runtime};
 use crate::events::PodEvent;
 use crate::hooks;
 use crate::limits;
+use crate::paths::blocking;
 use crate::plugins::devices::DeviceError;
 use crate::pod::hosts;
 use crate::pod::machine::{grace_seconds, is_sidecar};
@@ -115,8 +116,7 @@ impl OperationContext {
             .filter(|mount| mount.host_path.parent() == Some(&volumes))
         {
             let directory = mount.host_path.clone();
-            let checked = tokio::task::spawn_blocking(move || volume::persistent::is_made(&directory)).await;
-            let checked = checked.unwrap_or_else(|error| Err(std::io::Error::other(error)));
+            let checked = blocking(move || volume::persistent::is_made(&directory)).await;
             checked.map_err(|error| failure("CreateContainerConfigError", error.to_string()))?;
         }
         Ok(())

@@ -125,6 +125,12 @@ pub(crate) fn exit_code_of_init(end: &ContainerEnd) -> i32 {
     }
 }
 
+/// Returns true for a run that must end before all containers of its pod start again.
+pub(crate) fn delays_restart_of_all(journal: &PodJournal, info: &ContainerInfo) -> bool {
+    let entry = journal.containers.get(&info.name);
+    !journal.initialized && may_run(info) && entry.is_some_and(|entry| info.attempt < entry.floor)
+}
+
 /// Returns the latest run of a container. `entry` is its part of the journal, in which `containers` must already be recorded.
 pub(crate) fn newest_run<'a>(
     entry: Option<&'a ContainerJournal>,

@@ -2,7 +2,7 @@
 //!
 //! The phase only moves forward (I4): Pending, Running, then Succeeded or Failed.
 
-use super::containers::{Run, exit_code_of_init, hidden_until, may_run, newest_run};
+use super::containers::{Run, delays_restart_of_all, exit_code_of_init, hidden_until, newest_run};
 use super::machine::is_sidecar;
 use super::resources::QosClass;
 use super::restart::can_restart_all;
@@ -11,7 +11,7 @@ use super::{Input, Observed, resize};
 use crate::convert::{optional_time, time};
 use crate::journal::{ContainerEnd, Finish, PodJournal};
 use crate::limits;
-use crate::runtime::{ContainerInfo, SandboxInfo, SandboxState};
+use crate::runtime::{SandboxInfo, SandboxState};
 use std::collections::BTreeMap;
 use trireme_proto::api::core::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
@@ -394,11 +394,8 @@ impl Builder<'_> {
         if !all.any(can_restart_all) {
             return None;
         }
-        let is_outdated = |info: &ContainerInfo| {
-            let entry = self.journal.containers.get(&info.name);
-            may_run(info) && entry.is_some_and(|entry| info.attempt < entry.floor)
-        };
-        let is_restarting = !self.journal.initialized && self.input.observed.containers.iter().any(is_outdated);
+        let mut runs = self.input.observed.containers.iter();
+        let is_restarting = runs.any(|info| delays_restart_of_all(self.journal, info));
         let reason = match finished {
             Some(true) => "PodCompleted",
             Some(false) => "PodFailed",

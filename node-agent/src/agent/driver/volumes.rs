@@ -3,7 +3,7 @@
 
 use super::Driver;
 use crate::agent::pods::PodState;
-use crate::paths::Layout;
+use crate::paths::{Layout, blocking};
 use crate::pod::VolumeObservation;
 use crate::pod::containers::may_run;
 use crate::pod::spec::spec_of;
@@ -103,8 +103,8 @@ async fn remove(layout: Layout, cluster: Cluster, volume: Arc<PersistentVolume>)
     let mut failures = 0;
     loop {
         let (layout, volume) = (layout.clone(), Arc::clone(&volume));
-        let removed = tokio::task::spawn_blocking(move || persistent::remove(&layout, &volume)).await;
-        match removed.unwrap_or_else(|error| Err(std::io::Error::other(error))) {
+        let removed = blocking(move || persistent::remove(&layout, &volume)).await;
+        match removed {
             Ok(()) => break,
             Err(error) => tracing::warn!(volume = meta.name, %error, "cannot remove the directory of a deleted volume"),
         }

@@ -3,7 +3,7 @@
 use super::{Machine, grace_seconds, is_sidecar};
 use crate::journal::ContainerEnd;
 use crate::limits::TERMINATION_GRACE_MAX_SECONDS;
-use crate::pod::containers::{Run, exit_code_of_init, hidden_until, newest_run, next_attempt};
+use crate::pod::containers::{Run, delays_restart_of_all, exit_code_of_init, hidden_until, newest_run, next_attempt};
 use crate::pod::restart::{AfterEnd, RestartPolicy, can_restart_all, next_start, restart_delay};
 use crate::pod::spec::{container_config, image_volumes, pull_policy, sandbox_config, spec_of};
 use crate::pod::status::Waiting;
@@ -172,13 +172,9 @@ impl Machine<'_> {
                 }
             }
         }
-        let is_outdated = |info: &&ContainerInfo| {
-            let entry = self.journal.containers.get(&info.name);
-            !self.journal.initialized && entry.is_some_and(|entry| info.attempt < entry.floor)
-        };
         let container_ids: Vec<String> = self
             .live_containers()
-            .filter(is_outdated)
+            .filter(|info| delays_restart_of_all(&self.journal, info))
             .map(|info| info.id.clone())
             .collect();
         (!container_ids.is_empty()).then_some(Operation::StopContainers {
