@@ -8,7 +8,7 @@ mod policy;
 mod uri;
 
 pub use self::{
-    event::{AuditEvent, ObjectReference, ResponseStatus},
+    event::{AuditEvent, AuthenticationMetadata, ObjectReference, ResponseStatus},
     filter::{AuditFilter, StoredEvent},
     policy::{AuditLevel, AuditPolicy, AuditPolicyError, AuditRule, AuditStage, Target},
     uri::without_credentials,

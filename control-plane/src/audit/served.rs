@@ -6,7 +6,8 @@ use http::{HeaderValue, Method, Uri};
 use jiff::Timestamp;
 use serde_json::Value;
 use trireme_logic::audit::{
-    AuditEvent, AuditPolicy, AuditRule, AuditStage, ObjectReference, ResponseStatus, Target, without_credentials,
+    AuditEvent, AuditPolicy, AuditRule, AuditStage, AuthenticationMetadata, ObjectReference, ResponseStatus, Target,
+    without_credentials,
 };
 use trireme_logic::rbac::Access;
 use trireme_proto::api::authentication::v1::UserInfo;
@@ -138,6 +139,9 @@ impl Served<'_> {
             verb,
             user: notes.user().map_or(&*NOBODY, |user| user),
             impersonated_user: notes.acts_as(),
+            authentication_metadata: notes.constraint().map(|verb| AuthenticationMetadata {
+                impersonation_constraint: verb,
+            }),
             source_ips: [self.source],
             user_agent: &user_agent,
             object_ref,

@@ -25,9 +25,9 @@ pub(crate) async fn authorize_external(
     identity.note(|notes| notes.set_external(raw.verb, resource));
     let mut access = access_to(raw.verb, resource);
     access.name = raw.selected_name().unwrap_or(access.name);
-    if !identity.try_may(access)? {
+    if identity.explain_request(access)?.is_none() {
         identity.authorizer().reach(revision).await;
-        if !identity.try_may(access)? {
+        if identity.explain_request(access)?.is_none() {
             let is_stranger = identity.role() == Role::Anonymous;
             return Err(if is_stranger {
                 no_credentials()
@@ -50,10 +50,10 @@ pub(crate) async fn authorize_external(
     };
     let refusal = move |identity: &Identity| {
         let access = access_to(verb, &named);
-        match identity.try_may(access) {
-            Ok(true) => None,
-            Ok(false) => Some(forbidden_access(identity, access)),
-            Err(error) => Some(error),
+        match identity.explain_request(access) {
+            Ok(Some(_)) => None,
+            Ok(None) => Some(forbidden_access(identity, access)),
+            Err(error) => Some(error.into()),
         }
     };
     Ok(PermissionEnd::at(

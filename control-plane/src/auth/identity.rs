@@ -2,13 +2,17 @@
 
 use std::{fmt, sync::Arc};
 
-use trireme_logic::{account_tokens::AUTHENTICATED, rbac::Access};
+use trireme_logic::{
+    account_tokens::AUTHENTICATED,
+    rbac::{Access, TooCostly},
+};
 use trireme_proto::api::authentication::v1::UserInfo;
 use trireme_store::flow_control::Flow;
 
 use super::{
     Authorizer, Credentials, Peer, RequestNotes,
     authorizer::{Permissions, node_of, user},
+    impersonation::Constraint,
 };
 use crate::{
     pki::{GROUP_ADMINS, Subject},
@@ -50,6 +54,8 @@ pub struct Identity {
     flow: Flow,
     permissions: Permissions,
     credentials: Credentials,
+    /// Set if an impersonator may use only some of the user's permissions.
+    constraint: Option<Arc<Constraint>>,
     /// Notes about the request that the identity belongs to.
     notes: Option<Arc<RequestNotes>>,
 }
@@ -87,6 +93,7 @@ impl Identity {
             flow,
             permissions: Permissions::default(),
             credentials: Credentials::default(),
+            constraint: None,
             notes: None,
         }
     }
@@ -144,6 +151,13 @@ impl Identity {
             notes: self.notes.clone(),
             ..Self::new(Role::User, &user.username.clone(), user, self.flow)
         }
+    }
+
+    /// Returns the same user, whose requests must also pass a constraint.
+    #[must_use]
+    pub(super) fn constrained_by(mut self, constraint: Option<Arc<Constraint>>) -> Self {
+        self.constraint = constraint;
+        self
     }
 
     /// Returns the same caller with other credentials.
@@ -224,7 +238,37 @@ impl Identity {
         self.permissions.authorizer()
     }
 
-    /// Returns true if the caller may access the resource. Fails as [`Authorizer::try_may`] does.
+    /// Returns the reason why the caller may make a request, or `None` if it may not.
+    pub(crate) fn explain_request(&self, access: Access<'_>) -> Result<Option<String>, TooCostly> {
+        if !self.passes_constraint(access)? {
+            return Ok(None);
+        }
+        self.authorizer().explain(&self.user, access)
+    }
+
+    /// Returns false if an impersonator may not make this request in the user's name.
+    pub(super) fn passes_constraint(&self, access: Access<'_>) -> Result<bool, TooCostly> {
+        let Some(constraint) = &self.constraint else {
+            return Ok(true);
+        };
+        Ok(self.note_constraint(constraint.permitting(self.authorizer(), access)?))
+    }
+
+    /// Notes the verb that permits a constrained request. Returns false if there is none.
+    fn note_constraint(&self, verb: Option<String>) -> bool {
+        verb.map(|verb| self.note(|notes| notes.set_constraint(verb))).is_some()
+    }
+
+    /// Returns the user and the verb that a refused request lacks.
+    pub(super) fn lacking(&self, access: Access<'_>) -> (&str, String) {
+        match &self.constraint {
+            Some(constraint) if self.passes_constraint(access) == Ok(false) => constraint.needed_for(access.verb),
+            _ => (self.user(), access.verb.to_owned()),
+        }
+    }
+
+    /// Returns true if the user has a permission that the content of a request needs. As in Kubernetes, a constraint does not
+    /// apply to it. Fails as [`Authorizer::try_may`] does.
     pub(crate) fn try_may(&self, access: Access<'_>) -> Result<bool, ApiError> {
         Ok(self.authorizer().try_may(&self.user, access)?)
     }
@@ -239,13 +283,20 @@ impl Identity {
     /// # Errors
     /// `Unauthorized` for a caller without credentials, else `Forbidden`.
     pub(crate) fn require_path(&self, verb: &str, path: &str) -> Result<(), ApiError> {
+        let refuse = |(user, verb): (&str, String)| {
+            Err(ApiError::forbidden(format!(
+                "forbidden: User {user:?} cannot {verb} path {path:?}"
+            )))
+        };
+        if let Some(constraint) = &self.constraint
+            && !self.note_constraint(constraint.permitting_path(self.authorizer(), verb, path))
+        {
+            return refuse(constraint.needed_for(verb));
+        }
         if self.authorizer().may_use_path(&self.user, verb, path) {
             return Ok(());
         }
-        Err(ApiError::forbidden(format!(
-            "forbidden: User {:?} cannot {verb} path {path:?}",
-            self.user()
-        )))
+        refuse((self.user(), verb.to_owned()))
     }
 }
 

@@ -35,6 +35,8 @@ pub struct RequestNotes {
     policy: Option<Arc<AuditPolicy>>,
     user: OnceLock<Arc<UserInfo>>,
     acts_as: OnceLock<Arc<UserInfo>>,
+    /// Verb that permits a constrained impersonation.
+    constraint: OnceLock<String>,
     request: OnceLock<Arc<RequestInfo>>,
     /// Verb and names of a request for an aggregated API server.
     external: OnceLock<(Verb, ResourceRef)>,
@@ -86,6 +88,7 @@ impl RequestNotes {
             policy: policy.filter(|policy| policy.has_objects()).cloned(),
             user: OnceLock::new(),
             acts_as: OnceLock::new(),
+            constraint: OnceLock::new(),
             request: OnceLock::new(),
             external: OnceLock::new(),
             node_metrics: OnceLock::new(),
@@ -107,6 +110,10 @@ impl RequestNotes {
     /// Notes the impersonated user.
     pub(crate) fn set_acts_as(&self, user: &Arc<UserInfo>) {
         let _ = self.acts_as.set(user.clone());
+    }
+
+    pub(super) fn set_constraint(&self, verb: String) {
+        let _ = self.constraint.set(verb);
     }
 
     /// Notes the parsed request.
@@ -216,6 +223,11 @@ impl RequestNotes {
     #[must_use]
     pub fn acts_as(&self) -> Option<&UserInfo> {
         self.acts_as.get().map(|user| &**user)
+    }
+
+    /// Returns the verb that has permitted a constrained impersonation.
+    pub(crate) fn constraint(&self) -> Option<&str> {
+        self.constraint.get().map(String::as_str)
     }
 
     /// Returns the parsed request, if it is for a resource.

@@ -376,11 +376,10 @@ fn reason_for(identity: &Identity, info: &RequestInfo, selected: &Selected) -> R
     }
     // A node may list its pods.
     if selected.node.is_some() && selected.node.as_deref() == identity.node_name() && is_kind(info.kind(), "", "pods") {
-        return Ok(Some(String::new()));
+        return Ok(identity.passes_constraint(access)?.then(String::new));
     }
-    let explain = |access| identity.authorizer().explain(identity.user_info(), access);
-    match explain(access)? {
-        None if selected.is_node_metrics => explain(node_metrics(access)),
+    match identity.explain_request(access)? {
+        None if selected.is_node_metrics => identity.explain_request(node_metrics(access)),
         reason => Ok(reason),
     }
 }
@@ -449,6 +448,12 @@ pub(crate) fn forbidden(
 }
 
 pub(super) fn forbidden_access(identity: &Identity, access: Access<'_>) -> ApiError {
+    let (user, verb) = &identity.lacking(access);
+    forbidden_to(user, Access { verb, ..access })
+}
+
+/// Returns Kubernetes' error for a user without a permission.
+pub(super) fn forbidden_to(user: &str, access: Access<'_>) -> ApiError {
     let Access {
         verb,
         group,
@@ -469,7 +474,7 @@ pub(super) fn forbidden_access(identity: &Identity, access: Access<'_>) -> ApiEr
         namespace => format!("in the namespace \"{namespace}\""),
     };
     ApiError::forbidden(format!(
-        "{resource}{dot}{group}{named} is forbidden: User \"{identity}\" cannot {verb} resource \
+        "{resource}{dot}{group}{named} is forbidden: User \"{user}\" cannot {verb} resource \
          \"{resource}{slash}{subresource}\" in API group \"{group}\" {place}"
     ))
 }

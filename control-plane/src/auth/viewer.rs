@@ -80,14 +80,15 @@ impl Viewer {
     }
 
     fn may(&self, verb: &str, (group, resource): (&str, &str), namespace: &str, name: &str) -> bool {
-        self.identity.may(Access {
+        let access = Access {
             verb,
             group,
             resource,
             subresource: "",
             namespace,
             name,
-        })
+        };
+        self.identity.passes_constraint(access) == Ok(true) && self.identity.may(access)
     }
 
     /// Returns the moment at which the viewer's credentials end, or at which it `has_use` for a view no more.

@@ -82,7 +82,7 @@ fn may_ask(identity: &Identity, review: &dyn Object, namespace: &str) -> Result<
         namespace,
         ..Access::default()
     };
-    let reason = identity.authorizer().explain(identity.user_info(), access);
+    let reason = identity.explain_request(access);
     identity.note(|notes| {
         if let Some(ops) = kinds::review_by_resource(info.group, info.version, info.plural) {
             let request = Arc::new(RequestInfo::of_review(ops, namespace));

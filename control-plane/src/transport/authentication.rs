@@ -15,7 +15,6 @@ use http::{Extensions, HeaderMap, Uri, header};
 use percent_encoding::percent_decode_str;
 use trireme_logic::{
     account_tokens::{AUTHENTICATED, account_of_user, groups_of},
-    rbac::Access,
     token_issuers::AnonymousAccess,
 };
 use trireme_proto::api::authentication::v1::{ExtraValue, UserInfo};
@@ -30,7 +29,7 @@ use super::{
     websocket_token,
 };
 use crate::{
-    auth::{Identity, RequestNotes, Role, permitted_roles},
+    auth::{Identity, RequestNotes, Role, Wanted, permitted_roles},
     handlers::AccountTokens,
     status::ApiError,
     trace::{follow_parent_if, record},
@@ -44,8 +43,6 @@ const EXTRA_PREFIX: &str = "impersonate-extra-";
 /// Beginning of the names of all these headers.
 const PREFIX: &str = "impersonate-";
 
-/// API group of uids and attributes of users.
-const AUTHENTICATION: &str = "authentication.k8s.io";
 const ANONYMOUS: &str = "system:anonymous";
 const UNAUTHENTICATED: &str = "system:unauthenticated";
 
@@ -142,13 +139,8 @@ pub(super) async fn identify(
     let Some(wanted) = wanted_user(headers)? else {
         return Ok(Some(identity));
     };
-    require_impersonation(&identity, &wanted)?;
     tracing::debug!(user = identity.user(), acts_as = wanted.user.username, "impersonation");
-    let (other, mut credentials) = (identity.acting_as(wanted.user.clone()), identity.credentials().clone());
-    credentials.is_impersonated = true;
-    // A long request also ends when the caller may no longer act as the user.
-    let identity =
-        other.proven_by(credentials.provided_that(move || require_impersonation(&identity, &wanted).is_ok()));
+    let identity = identity.impersonate(wanted)?;
     record("acts_as", || identity.user());
     identity.note(|notes| notes.set_acts_as(identity.shared_user_info()));
     Ok(Some(identity))
@@ -186,15 +178,6 @@ fn bearer_token(headers: &HeaderMap) -> Result<Option<&str>, ApiError> {
 
 fn wants_other_user(headers: &HeaderMap) -> bool {
     headers.keys().any(|name| name.as_str().starts_with(PREFIX))
-}
-
-/// The user that a request names in its headers.
-#[derive(Debug, PartialEq)]
-struct Wanted {
-    /// The user with all its groups.
-    user: UserInfo,
-    /// The groups that the request names. Others follow from the name.
-    named_groups: Vec<String>,
 }
 
 fn wanted_user(headers: &HeaderMap) -> Result<Option<Wanted>, ApiError> {
@@ -254,55 +237,6 @@ fn wanted_user(headers: &HeaderMap) -> Result<Option<Wanted>, ApiError> {
         extra,
     };
     Ok(Some(Wanted { user, named_groups }))
-}
-
-/// Checks that the caller may act as the user, and has each of the named groups and attributes.
-fn require_impersonation(identity: &Identity, wanted: &Wanted) -> Result<(), ApiError> {
-    let UserInfo {
-        username, uid, extra, ..
-    } = &wanted.user;
-    let require = |group: &str, resource: &str, subresource: &str, namespace: &str, name: &str| {
-        let access = Access {
-            verb: "impersonate",
-            group,
-            resource,
-            subresource,
-            namespace,
-            name,
-        };
-        if identity.try_may(access)? {
-            return Ok(());
-        }
-        if identity.role() == Role::Anonymous {
-            return Err(ApiError::unauthorized(
-                "a caller without credentials cannot act as another user",
-            ));
-        }
-        let place = match namespace {
-            "" => "at the cluster scope".to_owned(),
-            namespace => format!("in the namespace \"{namespace}\""),
-        };
-        Err(ApiError::forbidden(format!(
-            "{resource} \"{name}\" is forbidden: User \"{identity}\" cannot impersonate resource \"{resource}\" in API group \
-             \"{group}\" {place}"
-        )))
-    };
-    match account_of_user(username) {
-        Some((namespace, name)) => require("", "serviceaccounts", "", namespace, name)?,
-        None => require("", "users", "", "", username)?,
-    }
-    for group in &wanted.named_groups {
-        require("", "groups", "", "", group)?;
-    }
-    if !uid.is_empty() {
-        require(AUTHENTICATION, "uids", "", "", uid)?;
-    }
-    for (key, values) in extra {
-        for value in &values.items {
-            require(AUTHENTICATION, "userextras", key, "", value)?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -375,11 +309,11 @@ mod tests {
 
     #[test]
     fn only_administrators_act_for_others_by_default() {
-        let wanted = headers(&[("impersonate-user", "ann"), ("impersonate-group", "system:masters")]);
-        let wanted = wanted_user(&wanted).expect("good").expect("a user");
+        let sent = headers(&[("impersonate-user", "ann"), ("impersonate-group", "system:masters")]);
         let ask = |subject| {
             let peer = Peer::for_tests(subject);
-            require_impersonation(peer.identity().expect("known"), &wanted)
+            let wanted = wanted_user(&sent).expect("good").expect("a user");
+            peer.identity().expect("known").clone().impersonate(wanted)
         };
         assert!(ask(Some(Subject::Admin)).is_ok());
         for subject in [

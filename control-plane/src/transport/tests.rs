@@ -7,6 +7,7 @@ mod authority;
 mod bounds;
 mod clients;
 mod device_claims;
+mod impersonation;
 mod issuers;
 mod joining;
 mod long_requests;

@@ -74,6 +74,14 @@ impl<'a> ResponseStatus<'a> {
     }
 }
 
+/// Details of a request's authentication.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AuthenticationMetadata<'a> {
+    /// Verb that permits the impersonation, such as `impersonate:user-info`.
+    pub impersonation_constraint: &'a str,
+}
+
 /// A record.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -95,6 +103,9 @@ pub struct AuditEvent<'a> {
     /// Impersonated user, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub impersonated_user: Option<&'a UserInfo>,
+    /// Set if the impersonation was constrained.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub authentication_metadata: Option<AuthenticationMetadata<'a>>,
     /// Address that the request came from.
     #[serde(rename = "sourceIPs")]
     pub source_ips: [IpAddr; 1],
@@ -175,6 +186,7 @@ mod tests {
             verb: "get",
             user: &user,
             impersonated_user: None,
+            authentication_metadata: None,
             source_ips: [IpAddr::from([10, 0, 0, 1])],
             user_agent: "kubectl/v1.36",
             object_ref: Some(ObjectReference::new(access, "v1")),
