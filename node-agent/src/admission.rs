@@ -2,6 +2,7 @@
 //!
 //! The scheduler has judged most pods already. Others name their node themselves, or two schedulers chose the same room.
 
+use crate::huge_pages;
 use crate::pod::resources::{self, Amounts, MILLI_PER_UNIT, QosClass, is_critical};
 use crate::pod::spec::{lasting_containers, spec_of};
 use crate::pod::{NodeFacts, resize};
@@ -16,7 +17,6 @@ use trireme_proto::api::core::v1::{
 const OPERATING_SYSTEM: &str = "linux";
 /// Resources with a fixed place in the order of the checks. Others follow by name.
 const FIRST_RESOURCES: [&str; 4] = ["pods", "cpu", "memory", "ephemeral-storage"];
-const HUGE_PAGES_PREFIX: &str = "hugepages-";
 const MEMORY_PRESSURE_TAINT: &str = "node.kubernetes.io/memory-pressure";
 
 /// Reason why the node refuses a pod.
@@ -65,11 +65,6 @@ pub(crate) fn refusal(
             setting.name
         );
         return Some(refuse("SysctlForbidden", message));
-    }
-    let mut requests = resources::requests(spec).into_iter();
-    if let Some((name, _)) = requests.find(|(name, amount)| name.starts_with(HUGE_PAGES_PREFIX) && *amount > 0) {
-        let message = format!("Trireme's nodes offer no huge pages; remove {name} from the pod's resources");
-        return Some(refuse(format!("OutOf{name}"), message));
     }
     if let Some(refusal) = out_of_resources(spec, others, &node.allocatable) {
         return Some(refusal);
@@ -130,8 +125,9 @@ fn out_of_resources(spec: &PodSpec, others: &[&Pod], allocatable: &Amounts) -> O
     let further = further.filter(|name| !FIRST_RESOURCES.contains(name));
     let is_short = |name: &&str| {
         let amount = |amounts: &Amounts| amounts.get(*name).copied().unwrap_or(0);
-        // A resource that the node does not know belongs to the whole cluster.
+        // A resource that the node does not know belongs to the whole cluster, unless it is a size of huge pages.
         let capacity = allocatable.get(*name);
+        let capacity = capacity.or(name.starts_with(huge_pages::RESOURCE_PREFIX).then_some(&0));
         amount(&wanted) > 0 && capacity.is_some_and(|capacity| amount(&wanted) + amount(&used) > *capacity)
     };
     let name = FIRST_RESOURCES.into_iter().chain(further).find(is_short)?;

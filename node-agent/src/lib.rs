@@ -15,6 +15,7 @@ mod descriptor;
 mod documents;
 mod events;
 mod hooks;
+mod huge_pages;
 pub mod image;
 mod journal;
 mod kubelet_directory;

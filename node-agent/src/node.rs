@@ -3,6 +3,7 @@
 use crate::allocatable::{allocatable, unreserved};
 use crate::config::{AgentConfig, RuntimeChoice};
 use crate::convert::{bytes, count, cpu_millis};
+use crate::huge_pages::{self, HugePages};
 use crate::limits;
 use crate::network::PortScanner;
 use crate::network::plan::Protocol;
@@ -35,11 +36,12 @@ const ANSWERS_DNS_ANNOTATION: &str = "trireme.io/answers-dns";
 const VOLUME_DIRECTORY_ANNOTATION: &str = "trireme.io/volume-directory";
 
 /// Resources of the machine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Capacity {
     pub(crate) cpu_millis: i64,
     pub(crate) memory_bytes: i64,
     pub(crate) storage_bytes: i64,
+    pub(crate) huge_pages: HugePages,
 }
 
 /// Measures the machine's resources. `directory` is on the file system that pods use.
@@ -58,10 +60,11 @@ pub(crate) fn measure(directory: &Path) -> Capacity {
         cpu_millis: cpus * 1_000,
         memory_bytes: memory,
         storage_bytes: storage,
+        huge_pages: huge_pages::of_machine(Path::new(huge_pages::KERNEL_DIRECTORY)),
     }
 }
 
-/// Returns the machine's memory without what is set aside as huge pages, which pods do not get.
+/// Returns the machine's memory without what is set aside as huge pages, which are resources of their own.
 fn memory_total(meminfo: &str) -> Option<i64> {
     let kibibytes = |name: &str| -> Option<i64> {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
@@ -97,7 +100,7 @@ pub(crate) fn directory_id(path: &Path) -> std::io::Result<String> {
 pub(crate) fn object(
     config: &AgentConfig,
     (addresses, directory): (&[IpAddr], String),
-    (capacity, volumes): (Capacity, &Path),
+    (capacity, volumes): (&Capacity, &Path),
     (runtime, features): (&RuntimeVersion, &RuntimeFeatures),
 ) -> Node {
     // The control plane chooses the addresses, unless the pods share the host's network or an operator wants certain ones.
@@ -221,7 +224,7 @@ pub(crate) struct Shares {
 }
 
 impl Shares {
-    pub(crate) fn of(config: &AgentConfig, capacity: Capacity) -> Self {
+    pub(crate) fn of(config: &AgentConfig, capacity: &Capacity) -> Self {
         let resources = resources(config, capacity);
         let reserved = [&config.kube_reserved, &config.system_reserved];
         Self {
@@ -231,14 +234,17 @@ impl Shares {
     }
 }
 
-fn resources(config: &AgentConfig, capacity: Capacity) -> Amounts {
+fn resources(config: &AgentConfig, capacity: &Capacity) -> Amounts {
     let units = |units: i64| i128::from(units) * MILLI_PER_UNIT;
-    Amounts::from([
+    let mut amounts = Amounts::from([
         ("cpu".to_owned(), capacity.cpu_millis.into()),
         ("memory".to_owned(), units(capacity.memory_bytes)),
         ("ephemeral-storage".to_owned(), units(capacity.storage_bytes)),
         ("pods".to_owned(), units(config.pods_max.into())),
-    ])
+    ]);
+    let pages = capacity.huge_pages.iter();
+    amounts.extend(pages.map(|(size, bytes)| (size.resource(), units(*bytes))));
+    amounts
 }
 
 fn quantities(amounts: &Amounts) -> BTreeMap<String, Quantity> {
@@ -248,6 +254,7 @@ fn quantities(amounts: &Amounts) -> BTreeMap<String, Quantity> {
         let quantity = match name.as_str() {
             "cpu" => cpu_millis(clamped(*amount)),
             "memory" | "ephemeral-storage" => bytes(units),
+            name if name.starts_with(huge_pages::RESOURCE_PREFIX) => bytes(units),
             _ => count(units),
         };
         (name.clone(), quantity)
@@ -340,6 +347,7 @@ mod tests {
             cpu_millis: 2_000,
             memory_bytes: 1 << 30,
             storage_bytes: 1 << 40,
+            huge_pages: [(huge_pages::PageSize(2 << 20), 16 << 20)].into(),
         };
         let runtime = RuntimeVersion {
             name: "fake".to_owned(),
@@ -348,13 +356,14 @@ mod tests {
         let node = object(
             &config,
             (&[IpAddr::V4(Ipv4Addr::LOCALHOST)][..], "8-1".to_owned()),
-            (capacity, Path::new("/data/volumes")),
+            (&capacity, Path::new("/data/volumes")),
             (&runtime, &RuntimeFeatures::default()),
         );
         let status = node.status.unwrap();
         assert_eq!(status.allocatable["cpu"].to_string(), "2");
         assert_eq!(status.allocatable["memory"].to_string(), "617Mi");
         assert_eq!(status.capacity["memory"].to_string(), "1Gi");
+        assert_eq!(status.allocatable["hugepages-2Mi"].to_string(), "16Mi");
         assert_eq!(status.capacity["pods"].to_string(), "110");
         assert_eq!(node.metadata.unwrap().labels["kubernetes.io/hostname"], "node-1");
     }

@@ -240,7 +240,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
     };
     let can_move = config.addresses.is_empty() && config.switcher.restarter().is_some();
     let detected = addresses.first().copied().filter(|_| can_move);
-    let shares = Shares::of(config, capacity);
+    let shares = Shares::of(config, &capacity);
     let names = GroupNames::new(&config.instance(), runtime.group_driver().await?);
     let facts = NodeFacts {
         name: config.node_name.clone(),
@@ -263,7 +263,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
     let mut object = node::object(
         config,
         (&addresses[..], directory),
-        (capacity, &layout.volumes()),
+        (&capacity, &layout.volumes()),
         (&version, &facts.features),
     );
     // Volumes that are still mounted must stay attached.

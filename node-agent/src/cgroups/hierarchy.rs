@@ -1,6 +1,7 @@
 //! Creates, changes and removes groups in the control group file system, in cgroup v1 and v2.
 
-use super::settings::{GroupSettings, GroupVersion, class_weight, weight_file};
+use super::settings::{GroupSettings, GroupVersion, class_weight, huge_page_files, weight_file};
+use crate::huge_pages::HugePages;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::statfs::{CGROUP2_SUPER_MAGIC, statfs};
 use nix::unistd::Pid;
@@ -14,7 +15,7 @@ use std::path::{Path, PathBuf};
 /// Directory in which all hierarchies are mounted.
 pub(crate) const ROOT: &str = "/sys/fs/cgroup";
 /// Controllers of cgroup v1 in which a pod gets a group here. The container runtime creates the others.
-const V1_CONTROLLERS: [&str; 4] = ["cpu", "cpuacct", "memory", "pids"];
+const V1_CONTROLLERS: [&str; 5] = ["cpu", "cpuacct", "hugetlb", "memory", "pids"];
 const ENABLED_CONTROLLERS: &str = "cgroup.subtree_control";
 const PROCESSES: &str = "cgroup.procs";
 /// Group for the processes of a container in which the agent runs.
@@ -113,16 +114,34 @@ impl Hierarchies {
 
     /// Writes a group's limits. Skips controllers that the kernel lacks: the runtime refuses containers that need them.
     pub(crate) fn apply(&self, group: &Path, settings: &GroupSettings) -> io::Result<()> {
-        for (controller, file, content) in settings.files(self.version) {
-            let path = self.of_controller(controller, group).join(file);
-            if path.exists() {
-                std::fs::write(&path, &content).map_err(|error| {
-                    let message = format!("cannot write {content:?} to {}: {error}", path.display());
-                    io::Error::new(error.kind(), message)
-                })?;
+        let mut files = settings.files(self.version).into_iter();
+        files.try_for_each(|(controller, file, content)| self.write(controller, &group.join(file), &content))
+    }
+
+    /// Writes a group's limits of huge pages.
+    pub(crate) fn limit_huge_pages(&self, group: &Path, limits: &HugePages) -> io::Result<()> {
+        for (size, bytes) in limits {
+            for file in huge_page_files(self.version, *size) {
+                match self.write("hugetlb", &group.join(file), &bytes.to_string()) {
+                    // A pod of an earlier agent has taken more. It keeps running.
+                    Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
+                    other => other?,
+                }
             }
         }
         Ok(())
+    }
+
+    /// Writes a file of a group, if the kernel has it.
+    fn write(&self, controller: &str, file: &Path, content: &str) -> io::Result<()> {
+        let path = self.of_controller(controller, file);
+        if !path.exists() {
+            return Ok(());
+        }
+        std::fs::write(&path, content).map_err(|error| {
+            let message = format!("cannot write {content:?} to {}: {error}", path.display());
+            io::Error::new(error.kind(), message)
+        })
     }
 
     /// Returns the weight that a class of pods should have, from the weights of its pods.
@@ -355,5 +374,33 @@ mod tests {
         unlinkat(&deepest, PROCESSES, AtFlags::empty()).unwrap();
         remove_below(&top);
         assert!(!top.exists());
+    }
+
+    #[test]
+    fn huge_pages_are_limited_in_the_files_that_the_kernel_has() {
+        for (version, directory, files) in [
+            (
+                GroupVersion::V1,
+                "hugetlb/pod",
+                ["hugetlb.2MB.limit_in_bytes", "hugetlb.2MB.rsvd.limit_in_bytes"],
+            ),
+            (GroupVersion::V2, "pod", ["hugetlb.2MB.max", "hugetlb.2MB.rsvd.max"]),
+        ] {
+            let temporary = tempfile::tempdir().unwrap();
+            let (root, directory) = (temporary.path().to_owned(), temporary.path().join(directory));
+            std::fs::create_dir_all(&directory).unwrap();
+            for file in files {
+                std::fs::write(directory.join(file), "").unwrap();
+            }
+            let limits = [(2 << 20, 4 << 20), (1 << 30, 0)];
+            let limits = limits.map(|(size, bytes)| (crate::huge_pages::PageSize(size), bytes));
+            Hierarchies { root, version }
+                .limit_huge_pages(Path::new("pod"), &limits.into())
+                .unwrap();
+            for file in files {
+                assert_eq!(std::fs::read_to_string(directory.join(file)).unwrap(), "4194304");
+            }
+            assert_eq!(std::fs::read_dir(directory).unwrap().count(), files.len());
+        }
     }
 }

@@ -13,12 +13,13 @@ pub use names::GroupDriver;
 pub(crate) use names::{GroupName, GroupNames, agent_group};
 pub(crate) use settings::{CPU_PERIOD_MICROS, GroupSettings, GroupVersion, cpu_quota_micros, cpu_shares};
 
+use crate::huge_pages::{self, PageSize};
 use crate::limits;
 use crate::paths::blocking;
 use crate::pod::resources::QosClass;
 use std::collections::BTreeSet;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -34,6 +35,8 @@ pub(crate) struct PodGroups {
     hierarchies: Hierarchies,
     /// Maximum number of processes of one pod.
     processes_max: Option<i64>,
+    /// Sizes of huge pages that the kernel supports.
+    page_sizes: Arc<[PageSize]>,
     /// Held while the weight of a class is computed and written.
     weights: Arc<Mutex<()>>,
 }
@@ -44,6 +47,9 @@ impl PodGroups {
             names,
             hierarchies: Hierarchies::of_machine(),
             processes_max,
+            page_sizes: huge_pages::of_machine(Path::new(huge_pages::KERNEL_DIRECTORY))
+                .into_keys()
+                .collect(),
             weights: Arc::default(),
         }
     }
@@ -70,7 +76,14 @@ impl PodGroups {
     pub(crate) async fn make(&self, uid: &str, spec: &PodSpec) -> io::Result<()> {
         let class = QosClass::of(spec);
         let settings = GroupSettings::of_pod(spec, self.processes_max);
-        self.create(&self.names.pod(uid, class), &settings).await?;
+        let group = self.names.pod(uid, class);
+        self.create(&group, &settings).await?;
+        let mut pages = huge_pages::of_pod(spec);
+        for size in self.page_sizes.iter() {
+            pages.entry(*size).or_insert(0);
+        }
+        let hierarchies = self.hierarchies.clone();
+        blocking(move || hierarchies.limit_huge_pages(&group.path(), &pages)).await?;
         if class == QosClass::Burstable {
             self.weigh_burstable().await;
         }

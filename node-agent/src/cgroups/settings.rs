@@ -1,5 +1,6 @@
 //! Limits of a control group, and the files that set them in cgroup v1 and v2. Pure.
 
+use crate::huge_pages::PageSize;
 use crate::pod::resources::{self, MILLI_PER_UNIT, QosClass};
 use trireme_proto::api::core::v1::PodSpec;
 
@@ -133,6 +134,16 @@ impl GroupSettings {
             ("TasksMax", "t", number(self.processes)),
         ]
     }
+}
+
+/// Returns the files that limit the used and the reserved huge pages of a size. With the second, `mmap` fails, and programs such as
+/// PostgreSQL take ordinary pages instead. With only the first, they die of SIGBUS.
+pub(crate) fn huge_page_files(version: GroupVersion, size: PageSize) -> [String; 2] {
+    let limit = match version {
+        GroupVersion::V1 => "limit_in_bytes",
+        GroupVersion::V2 => "max",
+    };
+    ["", "rsvd."].map(|counter| format!("hugetlb.{}.{counter}{limit}", size.in_control_groups()))
 }
 
 /// Returns the file with a group's weight.

@@ -419,6 +419,8 @@ pub(crate) fn resource_value(
     let is_set = |value: &i128| *value > 0;
     let of_pod = spec.and_then(|spec| spec.resources.as_ref()?.limits.get(resource));
     let of_node = context.node.allocatable.get(resource).copied();
+    // A pod without a limit gets no huge pages.
+    let of_node = of_node.filter(|_| !resource.starts_with(crate::huge_pages::RESOURCE_PREFIX));
     let inherited = of_pod.and_then(quantity_value).filter(is_set).or(of_node);
     let own = quantity.and_then(quantity_value).filter(is_set);
     let milli_value = own.or(inherited.filter(|_| is_limit)).unwrap_or(0);

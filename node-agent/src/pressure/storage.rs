@@ -1,6 +1,7 @@
 //! Finds pods that use more of the node's disk than they may. A plain directory cannot enforce a limit. Pure.
 
 use crate::convert::{bytes, quantity_value};
+use crate::huge_pages;
 use crate::pod::resources::{self, MILLI_PER_UNIT, container_limits};
 use crate::pod::spec::spec_of;
 use crate::runtime::DiskUse;
@@ -40,7 +41,7 @@ impl PodDisk {
 pub(crate) fn is_in_memory(volume: &Volume) -> bool {
     let source = volume.volume_source.as_ref();
     let empty = source.and_then(|source| source.empty_dir.as_ref());
-    empty.is_some_and(|empty| empty.medium == MEDIUM_MEMORY)
+    empty.is_some_and(|empty| empty.medium == MEDIUM_MEMORY || empty.medium.starts_with(huge_pages::MEDIUM))
 }
 
 /// Returns the size limit of an emptyDir volume in bytes, and as written in the object.

@@ -3,6 +3,7 @@
 use super::nfs::NfsMount;
 use super::persistent::{self, Place};
 use super::tokens::{PodTokens, wanted};
+use crate::huge_pages;
 use crate::limits;
 use crate::paths::join_relative;
 use crate::pod::References;
@@ -100,9 +101,8 @@ pub(super) fn of(
         return Ok(Content::Empty);
     };
     if let Some(empty) = &source.empty_dir {
-        if empty.medium.starts_with("HugePages") {
-            let problem = "Trireme's nodes offer no huge pages; use the medium Memory";
-            return Err(ConfigProblem(problem.to_owned()));
+        if empty.medium.starts_with(huge_pages::MEDIUM) {
+            huge_pages::of_volume(spec_of(context.pod), &empty.medium).map_err(ConfigProblem)?;
         }
         return Ok(Content::Empty);
     }

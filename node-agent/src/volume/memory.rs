@@ -1,6 +1,7 @@
-//! Volumes in memory: emptyDir volumes of the medium `Memory`, and all that can hold secrets.
+//! Volumes in memory: emptyDir volumes of the media `Memory` and `HugePages`, and all that can hold secrets.
 
 use crate::convert::quantity_value;
+use crate::huge_pages::{self, PageSize};
 use crate::limits;
 use crate::pod::env::{Budget, Context};
 use crate::pod::resources::{self, MILLI_PER_UNIT};
@@ -17,16 +18,30 @@ const MEMORY: &str = "Memory";
 /// Size limit of a volume with secrets, in bytes. The API accepts objects of 1 MiB, and a volume can combine several.
 const SECRETS_MAX_BYTES: i64 = 64 << 20;
 
-/// Returns the size limit of a volume in memory, in bytes; `None` for a volume on disk.
+/// File system of a volume in memory, with its size limit in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum FileSystem {
+    Tmpfs(i64),
+    Hugetlbfs(PageSize, i64),
+}
+
+/// Returns the file system of a volume in memory; `None` for a volume on disk.
 ///
 /// As in Kubernetes, an emptyDir volume is as large as its own limit, the pod's memory or the node's allocatable memory,
 /// whatever is least.
-pub(super) fn size_of(context: &Context<'_>, volume: &Volume) -> Option<i64> {
+pub(super) fn file_system_of(context: &Context<'_>, volume: &Volume) -> Option<FileSystem> {
     let source = volume.volume_source.as_ref()?;
     if can_hold_secrets(source) {
-        return Some(SECRETS_MAX_BYTES);
+        return Some(FileSystem::Tmpfs(SECRETS_MAX_BYTES));
     }
-    let directory = source.empty_dir.as_ref().filter(|source| source.medium == MEMORY)?;
+    let directory = source.empty_dir.as_ref()?;
+    if directory.medium.starts_with(huge_pages::MEDIUM) {
+        let (page_size, size_bytes) = huge_pages::of_volume(spec_of(context.pod), &directory.medium).ok()?;
+        return Some(FileSystem::Hugetlbfs(page_size, size_bytes));
+    }
+    if directory.medium != MEMORY {
+        return None;
+    }
     let allocatable = context.node.allocatable.get("memory");
     let limits = [
         directory.size_limit.as_ref().and_then(bytes),
@@ -34,7 +49,7 @@ pub(super) fn size_of(context: &Context<'_>, volume: &Volume) -> Option<i64> {
         allocatable.and_then(|amount| i64::try_from(amount / 1_000).ok()),
     ];
     let limits = limits.into_iter().flatten().filter(|limit| *limit > 0);
-    Some(limits.fold(context.node.memory_bytes, i64::min))
+    Some(FileSystem::Tmpfs(limits.fold(context.node.memory_bytes, i64::min)))
 }
 
 pub(super) fn can_hold_secrets(source: &VolumeSource) -> bool {
@@ -68,23 +83,20 @@ pub(super) fn is_made(place: &Path) -> bool {
 }
 
 /// Mounts an empty file system in memory at `place`, unless there is one.
-pub(super) fn make(place: &Path, size_bytes: i64) -> io::Result<()> {
+pub(super) fn make(place: &Path, file_system: FileSystem) -> io::Result<()> {
     std::fs::create_dir_all(place)?;
     if is_made(place) {
         return Ok(());
     }
-    let with = |more: &str| {
+    let with = |kind: &str, size_bytes: i64, more: &str| {
         let options = format!("size={size_bytes},mode=0777{more}");
-        mount(
-            Some("tmpfs"),
-            place,
-            Some("tmpfs"),
-            MsFlags::empty(),
-            Some(options.as_str()),
-        )
+        mount(Some(kind), place, Some(kind), MsFlags::empty(), Some(options.as_str()))
     };
-    // Secrets must not reach the disk. Linux knows the option since 6.4.
-    Ok(with(",noswap").or_else(|_| with(""))?)
+    Ok(match file_system {
+        // Secrets must not reach the disk. Linux knows the option since 6.4.
+        FileSystem::Tmpfs(size) => with("tmpfs", size, ",noswap").or_else(|_| with("tmpfs", size, "")),
+        FileSystem::Hugetlbfs(PageSize(page), size) => with("hugetlbfs", size, &format!(",pagesize={page}")),
+    }?)
 }
 
 #[cfg(test)]
@@ -100,9 +112,9 @@ mod tests {
         }
         let directory = tempfile::tempdir().unwrap();
         let place = directory.path().join("cache");
-        make(&place, 1 << 20).unwrap();
+        make(&place, FileSystem::Tmpfs(1 << 20)).unwrap();
         std::fs::write(place.join("file"), "kept").unwrap();
-        make(&place, 1 << 20).unwrap();
+        make(&place, FileSystem::Tmpfs(1 << 20)).unwrap();
         assert_eq!(std::fs::read_to_string(place.join("file")).unwrap(), "kept");
         let full = std::fs::write(place.join("large"), vec![1; 2 << 20]).unwrap_err();
         assert_eq!(full.kind(), io::ErrorKind::StorageFull);
@@ -130,5 +142,21 @@ mod tests {
         assert_eq!(pod_limit(&pod), Some(200 << 20));
         let mut budget = budget_of(&pod);
         assert!(budget.spend(200 << 20).is_ok() && budget.spend(1).is_err());
+    }
+
+    #[test]
+    fn a_volume_of_huge_pages_has_the_size_of_its_pod() {
+        let sizes = huge_pages::of_machine(Path::new(huge_pages::KERNEL_DIRECTORY));
+        let Some(&size) = sizes.keys().next().filter(|_| nix::unistd::geteuid().is_root()) else {
+            eprintln!("NOT TESTED: this needs root and a kernel with huge pages");
+            return;
+        };
+        let directory = tempfile::tempdir().unwrap();
+        let place = directory.path().join("pages");
+        make(&place, FileSystem::Hugetlbfs(size, 3 * size.0)).unwrap();
+        let found = nix::sys::statvfs::statvfs(&place);
+        unmount_below(directory.path()).unwrap();
+        let found = found.unwrap();
+        assert_eq!((i64::try_from(found.block_size()), found.blocks()), (Ok(size.0), 3));
     }
 }

@@ -127,12 +127,12 @@ fn prepare_one(
         source,
     };
     let is_mounted = context.node.mounts_volumes();
-    if let Some(size_bytes) = memory::size_of(context, volume).filter(|_| is_mounted) {
+    if let Some(file_system) = memory::file_system_of(context, volume).filter(|_| is_mounted) {
         if let Content::Files(files) = &content {
             let sizes = files.iter().map(|(path, file)| content::space_of(path, &file.content));
             in_memory.spend(sizes.sum()).map_err(|problem| refused(problem.0))?;
         }
-        make_in_memory((pod_directory, &volume.name), &place, size_bytes).map_err(io_failed)?;
+        make_in_memory((pod_directory, &volume.name), &place, file_system).map_err(io_failed)?;
     }
     let group = group_of_volume(context.references, context.pod, volume).filter(|_| is_mounted);
     // The work on files can take minutes, and would keep replaced ConfigMaps and Secrets in memory.
@@ -165,14 +165,18 @@ fn prepare_one(
 }
 
 /// Mounts a volume in memory, unless it is mounted. A reboot takes the volume and its group away, but not the mark of [`give_once`].
-fn make_in_memory((pod_directory, volume): (&Path, &str), place: &Path, size_bytes: i64) -> io::Result<()> {
+fn make_in_memory(
+    (pod_directory, volume): (&Path, &str),
+    place: &Path,
+    file_system: memory::FileSystem,
+) -> io::Result<()> {
     if !memory::is_made(place) {
         let mark = join_component(&pod_directory.join(GIVEN), volume).map_err(io::Error::other)?;
         if mark.exists() {
             std::fs::remove_file(mark)?;
         }
     }
-    memory::make(place, size_bytes)
+    memory::make(place, file_system)
 }
 
 /// Returns the group that owns the pod's volumes.
@@ -383,7 +387,7 @@ mod tests {
         make_private_directory(&pod.join(GIVEN)).unwrap();
         let keeps_mark = || {
             std::fs::write(&mark, []).unwrap();
-            make_in_memory((pod, "cache"), &place, 1 << 20).unwrap();
+            make_in_memory((pod, "cache"), &place, memory::FileSystem::Tmpfs(1 << 20)).unwrap();
             mark.exists()
         };
         let kept = [keeps_mark(), keeps_mark()];

@@ -132,7 +132,7 @@
   stays: {/status/phase: Pending}
 - spec: A volume of huge pages
   pod: {containers: [{args: [pause]}], volumes: [{name: pages, emptyDir: {medium: HugePages}}]}
-  becomes: {/status/containerStatuses/0/state/waiting/message: "volume \"pages\": Trireme's nodes offer no huge pages; use the medium Memory"}
+  becomes: {/status/containerStatuses/0/state/waiting/message: "volume \"pages\": the medium HugePages needs huge pages of its size; add a limit such as hugepages-2Mi to a container"}
 - spec: Security settings that contradict each other
   pod: {securityContext: {runAsNonRoot: true}, containers: [{args: [pause], securityContext: {runAsUser: 0}}]}
   becomes: {/status/containerStatuses/0/state/waiting/reason: CreateContainerConfigError}

@@ -143,11 +143,6 @@ fn template(config: &HollowConfig, address: IpAddr) -> Node {
     agent.runtime = RuntimeChoice::Cri { socket: RUNTIME.into() };
     agent.labels.clone_from(&config.labels);
     agent.labels.insert(HOLLOW_LABEL.to_owned(), "true".to_owned());
-    let capacity = Capacity {
-        cpu_millis: 0,
-        memory_bytes: 0,
-        storage_bytes: 0,
-    };
     let version = RuntimeVersion {
         name: RUNTIME.to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -155,7 +150,7 @@ fn template(config: &HollowConfig, address: IpAddr) -> Node {
     let mut node = node_object::object(
         &agent,
         (&[address], String::new()),
-        (capacity, Path::new("/volumes")),
+        (&Capacity::default(), Path::new("/volumes")),
         (&version, &RuntimeFeatures::default()),
     );
     let annotations = &mut node.metadata.get_or_insert_default().annotations;
