@@ -5,7 +5,7 @@
 //! and what a container still has while it differs.
 
 use super::containers::may_run;
-use super::spec::{lasting_containers, spec_of};
+use super::spec::spec_of;
 use crate::convert::quantity_value;
 use crate::events::PodEvent;
 use crate::journal::PodJournal;
@@ -117,9 +117,9 @@ fn value(list: &BTreeMap<String, String>, resource: &str) -> Option<i128> {
     quantity_value(&Quantity { string })
 }
 
-/// Returns what the pod and the containers that can change ask for: all but ordinary init containers.
+/// Returns what the pod and its containers ask for.
 pub(crate) fn wanted(spec: &PodSpec) -> Grants {
-    let containers = lasting_containers(spec);
+    let containers = spec.containers.iter().chain(&spec.init_containers);
     let of_containers = containers.map(|container| (container.name.clone(), Grant::of(container.resources.as_ref())));
     let of_pod = spec
         .resources

@@ -33,10 +33,10 @@ fn running() -> World {
     world
 }
 
-/// Grants both containers this memory, as the driver does.
+/// Grants all containers this memory, as the driver does.
 fn grant(world: &mut World, memory: &str) {
     let spec = world.pod.as_mut().unwrap().spec.as_mut().unwrap();
-    for container in &mut spec.containers {
+    for container in spec.containers.iter_mut().chain(&mut spec.init_containers) {
         container.resources = limited("", memory, "").resources;
     }
     let wanted = resize::wanted(spec);
@@ -69,6 +69,22 @@ fn a_container_is_changed_while_it_runs_unless_it_must_restart() {
     let status = world.status();
     let mut conditions = status.conditions.iter();
     assert!(conditions.all(|condition| condition.r#type != resize::IN_PROGRESS));
+}
+
+#[test]
+fn an_init_container_is_changed_while_it_runs() {
+    let mut pod = mk_pod("Always", vec![limited("a", "1Gi", "NotRequired")]);
+    pod.spec.get_or_insert_default().init_containers = vec![limited("init", "1Gi", "NotRequired")];
+    let mut world = World::new(pod);
+    world.settle();
+    let reported = |world: &World| {
+        let status = world.status().init_container_statuses.remove(0);
+        status.resources.unwrap().limits["memory"].string.clone()
+    };
+    grant(&mut world, "2Gi");
+    assert_eq!(reported(&world), "1Gi");
+    assert_eq!(world.settle(), ["resize init"]);
+    assert_eq!(reported(&world), "2Gi");
 }
 
 #[test]

@@ -92,17 +92,11 @@ fn is_node_able(pod: &Pod) -> bool {
 
 /// Validates new resources. Only CPU and memory can change, and what has a request or limit keeps one.
 fn resources(new: &PodSpec, old: &PodSpec, errors: &mut FieldErrors) {
-    for (new, old) in new.init_containers.iter().zip(&old.init_containers) {
-        if !is_sidecar(new) && new.resources != old.resources {
-            errors.forbidden("resources for non-sidecar init containers are immutable");
-        }
-    }
     for (field, new, old) in [
         ("initContainers", &new.init_containers, &old.init_containers),
         ("containers", &new.containers, &old.containers),
     ] {
-        let pairs = new.iter().zip(old).enumerate();
-        for (index, (new, old)) in pairs.filter(|(_, (new, _))| field == "containers" || is_sidecar(new)) {
+        for (index, (new, old)) in new.iter().zip(old).enumerate() {
             let path = format!("{field}[{index}]");
             requirements(&path, new.resources.as_ref(), old.resources.as_ref(), errors);
         }
@@ -147,10 +141,6 @@ fn requirements(
     if is_changed || new.claims != old.claims {
         errors.forbidden("only cpu and memory resources are mutable");
     }
-}
-
-fn is_sidecar(container: &Container) -> bool {
-    container.restart_policy.as_deref() == Some("Always")
 }
 
 fn ephemeral_containers(new: &PodSpec, old: &PodSpec, errors: &mut FieldErrors) {
@@ -459,12 +449,18 @@ mod tests {
         assert!(check(old.clone(), &mirror).ends_with("static pods cannot be resized"));
         assert_eq!(
             check(pod("2Gi", true), &old),
-            "spec: Forbidden: resources for non-sidecar init containers are immutable; \
+            "spec: Forbidden: only cpu and memory resources are mutable; \
              spec: Forbidden: only cpu and memory resources are mutable"
         );
         assert_eq!(
             check(pod("1Gi", false), &old),
-            "spec: Forbidden: resources for non-sidecar init containers are immutable"
+            "spec.initContainers[0].resources.requests: Forbidden: resource requests cannot be removed; \
+             spec: Forbidden: only cpu and memory resources are mutable"
         );
+        let mut larger = old.clone();
+        let init = &mut larger.spec.get_or_insert_default().init_containers[0];
+        let requests = &mut init.resources.get_or_insert_default().requests;
+        requests.insert("cpu".into(), Quantity { string: "2".into() });
+        assert_eq!(check(larger, &old), "");
     }
 }
