@@ -14,6 +14,7 @@ mod cron_job;
 pub mod custom_resource_definition;
 pub(crate) mod daemon_set;
 pub(crate) mod deployment;
+mod device_taint_eviction;
 mod disruption;
 mod endpoint_slice;
 mod endpoint_slice_mirroring;
@@ -83,6 +84,7 @@ pub fn all() -> Vec<Box<dyn Controller>> {
         Box::new(disruption::DisruptionController),
         Box::new(ephemeral_volume::EphemeralVolumeController),
         Box::new(resource_claim::ResourceClaimController),
+        Box::new(device_taint_eviction::DeviceTaintEviction),
         Box::new(volume_binder::VolumeBinder),
         Box::new(volume_expander::VolumeExpander),
         Box::new(attach_detach::AttachDetach),

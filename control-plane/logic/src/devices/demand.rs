@@ -9,7 +9,7 @@ use prost::Message;
 use trireme_cel::Budget;
 use trireme_proto::{
     api::{
-        core::v1::{Namespace, Taint, Toleration},
+        core::v1::Namespace,
         resource::v1::{
             CapacityRequirements, Device, DeviceAllocationConfiguration, DeviceClaim, DeviceClass, DeviceRequest,
             DeviceSelector as SelectorField, DeviceTaint, DeviceToleration, ExactDeviceRequest, ResourceClaim,
@@ -244,20 +244,8 @@ fn suits(criteria: &ExactDeviceRequest, offer: Offer<'_>) -> bool {
 
 fn tolerates(tolerations: &[DeviceToleration], taint: &DeviceTaint) -> bool {
     let is_harmless = !matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute");
-    let taint = Taint {
-        key: taint.key.clone(),
-        value: taint.value.clone(),
-        effect: taint.effect.clone(),
-        ..Taint::default()
-    };
-    let mut all = tolerations.iter().map(|toleration| Toleration {
-        key: toleration.key.clone(),
-        operator: toleration.operator.clone(),
-        value: toleration.value.clone(),
-        effect: toleration.effect.clone(),
-        ..Toleration::default()
-    });
-    is_harmless || all.any(|toleration| tolerations::tolerates(&toleration, &taint))
+    let taint = tolerations::device_taint(taint);
+    is_harmless || tolerations::any_tolerates(&tolerations::device_tolerations(tolerations), &taint)
 }
 
 /// Returns what a request takes of the device's capacities, or `None` if the device has too little.

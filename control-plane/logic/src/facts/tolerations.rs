@@ -1,6 +1,9 @@
 //! Matches tolerations against taints.
 
-use trireme_proto::api::core::v1::{Taint, Toleration};
+use trireme_proto::api::{
+    core::v1::{Taint, Toleration},
+    resource::v1::{DeviceTaint, DeviceToleration},
+};
 
 /// Taint of a node that is not ready, as the node itself says, or not ready yet.
 pub(crate) const NOT_READY: &str = "node.kubernetes.io/not-ready";
@@ -23,6 +26,37 @@ pub(crate) fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
 /// True if one of the tolerations matches the taint.
 pub(crate) fn any_tolerates(tolerations: &[Toleration], taint: &Taint) -> bool {
     tolerations.iter().any(|toleration| tolerates(toleration, taint))
+}
+
+/// Returns the seconds for which a `NoExecute` taint is tolerated, or `None` for no limit.
+pub(crate) fn seconds(tolerations: &[Toleration], taint: &Taint) -> Option<i64> {
+    if !any_tolerates(tolerations, taint) {
+        return Some(0);
+    }
+    let matching = tolerations.iter().filter(|toleration| tolerates(toleration, taint));
+    matching.filter_map(|toleration| toleration.toleration_seconds).min()
+}
+
+/// Converts a device's taint. The rules of nodes apply to it.
+pub(crate) fn device_taint(taint: &DeviceTaint) -> Taint {
+    Taint {
+        key: taint.key.clone(),
+        value: taint.value.clone(),
+        effect: taint.effect.clone(),
+        time_added: taint.time_added,
+    }
+}
+
+/// Converts the tolerations of a request for devices.
+pub(crate) fn device_tolerations(tolerations: &[DeviceToleration]) -> Vec<Toleration> {
+    let convert = |toleration: &DeviceToleration| Toleration {
+        key: toleration.key.clone(),
+        operator: toleration.operator.clone(),
+        value: toleration.value.clone(),
+        effect: toleration.effect.clone(),
+        toleration_seconds: toleration.toleration_seconds,
+    };
+    tolerations.iter().map(convert).collect()
 }
 
 #[cfg(test)]

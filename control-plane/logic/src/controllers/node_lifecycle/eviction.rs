@@ -93,18 +93,10 @@ fn stays_until(pod: &Pod, taints: &[&Taint], now: Time) -> Option<Time> {
 /// Returns the seconds for which a taint is tolerated, or `None` for no limit. A pod without tolerations for the taints
 /// of this controller gets the default, as if admission had added it.
 fn toleration_seconds(list: &[Toleration], taint: &Taint) -> Option<i64> {
-    let mut matching = list
-        .iter()
-        .filter(|toleration| tolerations::tolerates(toleration, taint))
-        .peekable();
-    if matching.peek().is_none() {
-        return Some(if is_own(taint) {
-            DEFAULT_EVICTION_TOLERATION_SECONDS
-        } else {
-            0
-        });
+    if is_own(taint) && !tolerations::any_tolerates(list, taint) {
+        return Some(DEFAULT_EVICTION_TOLERATION_SECONDS);
     }
-    matching.filter_map(|toleration| toleration.toleration_seconds).min()
+    tolerations::seconds(list, taint)
 }
 
 fn is_own(taint: &Taint) -> bool {
