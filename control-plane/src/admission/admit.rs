@@ -293,6 +293,14 @@ impl AdmittedChange {
     pub(crate) fn removal(object: Box<dyn Object>) -> Self {
         Self(ChangeOutcome::Remove(object))
     }
+
+    /// Returns a change that stores the last state of an object instead of removing it.
+    pub(crate) fn without_removal(self) -> Self {
+        match self.0 {
+            ChangeOutcome::Remove(object) => Self::internal(object),
+            ChangeOutcome::Replace(_) | ChangeOutcome::Unchanged => self,
+        }
+    }
 }
 
 /// A new object before it is validated.

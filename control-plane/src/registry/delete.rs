@@ -4,11 +4,15 @@ use jiff::Timestamp;
 use serde_json::Value;
 use trireme_logic::{
     controller::mark_terminating,
+    facts::pods,
     field_error::FieldErrors,
     kind::KindInfo,
     object::{KindOps, Object, ObjectKey},
 };
-use trireme_proto::api::meta::v1::{DeleteOptions as SentOptions, ObjectMeta, Time};
+use trireme_proto::api::{
+    core::v1::Pod,
+    meta::v1::{DeleteOptions as SentOptions, ObjectMeta, Time},
+};
 
 use super::{
     Changed, Registry, Stored,
@@ -23,7 +27,7 @@ use crate::{
     },
     auth::{Permit, Subresource, Verb},
     limits,
-    status::ApiError,
+    status::{ApiError, Reason},
 };
 
 const DRY_RUN_ALL: &str = "All";
@@ -118,13 +122,44 @@ impl Registry {
     ) -> Result<Deleted, ApiError> {
         let now = self.environment.timestamp();
         let attempts = Attempts::of_deletion(options.dry_run);
+        let marks_first = permit.request_info().is_some() && !options.dry_run;
         let changed = self
             .change(permit, ops, key, attempts, |current| {
-                require_own_record(permit, &**current.object()?)?;
-                deletion(current, options, now).map(|change| ProposedChange::Deletion(change, options.for_webhooks()))
+                let before = &**current.object()?;
+                require_own_record(permit, before)?;
+                let mut change = deletion(current, options, now)?;
+                if marks_first && is_waiting_pod(before) {
+                    change = change.without_removal();
+                }
+                Ok(ProposedChange::Deletion(change, options.for_webhooks()))
             })
             .await?;
-        Ok(changed.into())
+        if changed.gone || !is_finished(&**changed.stored.object()?) {
+            return Ok(changed.into());
+        }
+        self.remove_marked(permit, changed.stored).await
+    }
+
+    /// Removes a pod that a deletion has only marked. If the request ends before that, the leader removes it.
+    async fn remove_marked(&self, permit: &Permit, marked: Stored) -> Result<Deleted, ApiError> {
+        let uid = &marked.object()?.metadata().uid;
+        let remove = |current: &Stored| {
+            let object = current.decode()?;
+            if object.metadata().uid != *uid {
+                return Err(ApiError::not_found(marked.kind(), &marked.key().name));
+            }
+            Ok(AdmittedChange::removal(object))
+        };
+        let attempts = Attempts::of_deletion(false);
+        match self.change(permit, marked.ops(), marked.key(), attempts, remove).await {
+            Ok(changed) => Ok(changed.into()),
+            // The leader was faster.
+            Err(error) if error.reason() == Reason::NotFound => Ok(Deleted {
+                stored: marked,
+                gone: true,
+            }),
+            Err(error) => Err(error),
+        }
     }
 }
 
@@ -221,6 +256,13 @@ fn refuse_nonsense(sent: &SentOptions) -> Result<(), ApiError> {
     }
 }
 
+/// Returns true for a pod without a node whose deletion has not begun. Clients such as Airflow tell from its `deletionTimestamp` that
+/// it will never run, and a watch shows only stored states.
+fn is_waiting_pod(object: &dyn Object) -> bool {
+    let pod = object.downcast_ref::<Pod>();
+    pod.is_some_and(|pod| !pods::is_bound(pod)) && object.metadata().deletion_timestamp.is_none()
+}
+
 /// Decides the next step of an object's deletion.
 fn deletion(current: &Stored, options: &DeleteOptions, now: Timestamp) -> Result<AdmittedChange, ApiError> {
     deletion_of(current.decode()?, current, options, now)
@@ -239,7 +281,9 @@ pub(super) fn deletion_of(
     set_propagation(object.metadata_mut(), options.propagation, kind);
     match grace_period(&*object, options.grace_period_seconds) {
         // The deletion has begun already, and does not become faster. Only the treatment of owned objects can be new.
-        Grace::Keep if object.metadata().finalizers == current.object()?.metadata().finalizers => {
+        Grace::Keep
+            if !is_finished(&*object) && object.metadata().finalizers == current.object()?.metadata().finalizers =>
+        {
             return Ok(AdmittedChange::unchanged());
         }
         Grace::Keep => {}

@@ -278,3 +278,22 @@ async fn bookmarks_move_on_while_other_things_change() {
     };
     assert!(revision > start);
 }
+
+#[tokio::test]
+async fn a_waiting_pod_that_a_client_deletes_has_a_deletion_timestamp() {
+    let harness = Harness::new().await;
+    harness.create(mk_pod("web")).await.expect("created");
+    let mut watch = watch(&harness, from(harness.revision())).await.expect("a watch");
+    let (permit, key) = (admin(Verb::Delete, "pods", "default", "web"), in_default("web"));
+    let options = crate::registry::DeleteOptions::default();
+    let deleted = harness
+        .registry
+        .delete(&permit, ops_of("", "pods"), &key, &options)
+        .await;
+    assert!(deleted.expect("deleted").gone);
+    assert_eq!(take(&mut watch, 1).await, ["~web"]);
+    let WatchChange::Deleted(last) = next(&mut watch).await else {
+        panic!("the pod stays");
+    };
+    assert!(last.object().expect("a pod").metadata().deletion_timestamp.is_some());
+}

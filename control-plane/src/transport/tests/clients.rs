@@ -275,8 +275,11 @@ async fn a_watch_streams_each_change() {
             .into_inner()
             .gone
     );
-    let deleted = next().await;
-    assert_eq!((deleted.r#type(), deleted.columns.len()), (Type::Deleted, 0));
+    // The pod is marked first.
+    for expected in [Type::Modified, Type::Deleted] {
+        let event = next().await;
+        assert_eq!((event.r#type(), event.columns.len()), (expected, 0));
+    }
 }
 
 #[tokio::test]
