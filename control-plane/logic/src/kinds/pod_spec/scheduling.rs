@@ -137,15 +137,23 @@ fn spread_scope(constraint: &TopologySpreadConstraint, errors: &mut FieldErrors)
         }
     }
     errors.field("matchLabelKeys", |errors| {
-        pod_label_keys(&constraint.match_label_keys, constraint.label_selector.as_ref(), errors);
+        match_label_keys(&constraint.match_label_keys, constraint.label_selector.as_ref(), errors);
     });
 }
 
-/// Validates label keys whose values come from the pod. The selector must not use them too.
+/// Validates label keys whose values come from the pod.
 fn pod_label_keys(keys: &[String], selector: Option<&LabelSelector>, errors: &mut FieldErrors) {
     if !keys.is_empty() && selector.is_none() {
         return errors.forbidden("must not be specified when labelSelector is not set");
     }
+    for (index, key) in keys.iter().enumerate() {
+        errors.index(index, |errors| report(key, names::qualified_name(key), errors));
+    }
+}
+
+/// Validates `matchLabelKeys`. Unlike `mismatchLabelKeys`, the selector must not use them too.
+fn match_label_keys(keys: &[String], selector: Option<&LabelSelector>, errors: &mut FieldErrors) {
+    pod_label_keys(keys, selector, errors);
     let selected: BTreeSet<&String> = selector
         .iter()
         .flat_map(|selector| {
@@ -153,12 +161,9 @@ fn pod_label_keys(keys: &[String], selector: Option<&LabelSelector>, errors: &mu
             selector.match_labels.keys().chain(expressions)
         })
         .collect();
-    for (index, key) in keys.iter().enumerate() {
+    for (index, key) in keys.iter().enumerate().filter(|(_, key)| selected.contains(key)) {
         errors.index(index, |errors| {
-            report(key, names::qualified_name(key), errors);
-            if selected.contains(key) {
-                errors.invalid(key, "exists in both matchLabelKeys and labelSelector");
-            }
+            errors.invalid(key, "exists in both matchLabelKeys and labelSelector");
         });
     }
 }
@@ -289,7 +294,7 @@ fn pod_term(term: &PodAffinityTerm, errors: &mut FieldErrors) {
     errors.field("topologyKey", |errors| topology_key(&term.topology_key, errors));
     let selector = term.label_selector.as_ref();
     errors.field("matchLabelKeys", |errors| {
-        pod_label_keys(&term.match_label_keys, selector, errors);
+        match_label_keys(&term.match_label_keys, selector, errors);
     });
     errors.field("mismatchLabelKeys", |errors| {
         pod_label_keys(&term.mismatch_label_keys, selector, errors);

@@ -534,3 +534,17 @@ fn other_kinds_are_refused() {
         ),
     ]);
 }
+
+#[test]
+fn a_selector_may_name_keys_that_must_differ_but_not_those_that_must_match() {
+    let apart = |field: &str| {
+        let selector = json!({"matchExpressions": [{"key": "tenant", "operator": "Exists"}]});
+        let term = json!({"topologyKey": "pool", "labelSelector": selector, field: ["tenant"]});
+        spec(json!({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}}))
+    };
+    accepted(&[apart("mismatchLabelKeys")]);
+    refused(&[(
+        apart("matchLabelKeys"),
+        "spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].matchLabelKeys[0]: Invalid value",
+    )]);
+}
