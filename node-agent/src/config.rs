@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use trireme_client::Switcher;
+use trireme_proto::api::core::v1::Taint;
 
 /// Runtime that runs the pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +91,8 @@ pub struct AgentConfig {
     pub addresses: Vec<IpAddr>,
     /// Additional labels of the node.
     pub labels: BTreeMap<String, String>,
+    /// Taints with which the node is created.
+    pub taints: Vec<Taint>,
     /// Create the Node object. If false, an agent whose node was deleted does not register again.
     pub register_node: bool,
     /// Maximum number of pods.
@@ -138,6 +141,7 @@ impl AgentConfig {
             pod_cidr: None,
             addresses: Vec::new(),
             labels: BTreeMap::new(),
+            taints: Vec::new(),
             register_node: true,
             pods_max: limits::PODS_MAX_DEFAULT,
             pod_processes_max: None,

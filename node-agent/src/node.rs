@@ -134,6 +134,7 @@ pub(crate) fn object(
         spec: Some(NodeSpec {
             pod_cidr: cidrs.first().cloned().unwrap_or_default(),
             pod_cidrs: cidrs,
+            taints: config.taints.clone(),
             ..NodeSpec::default()
         }),
         status: Some(NodeStatus {

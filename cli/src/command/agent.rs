@@ -13,6 +13,7 @@ use trireme_node_agent::{
 };
 
 use crate::command::server::{default_name, parse_token, stop_on_signal};
+use crate::command::taint::parse_taint;
 use crate::config_file::Daemon;
 use crate::config_file::flags::FileFlags;
 use crate::config_watch::{restart_on_change, start_again};
@@ -135,6 +136,9 @@ pub(crate) struct AgentArgs {
     /// Label for the node when it is created, KEY=VALUE; repeatable
     #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',')]
     labels: Vec<String>,
+    /// Taint for the node when it is created, KEY=VALUE:EFFECT or KEY:EFFECT; repeatable
+    #[arg(long = "taint", value_name = "TAINT", value_delimiter = ',')]
+    taints: Vec<String>,
     /// Create the Node object; with `false` it must exist, and an agent whose node is deleted does not register again
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, value_name = "BOOL")]
     register_node: bool,
@@ -232,6 +236,11 @@ impl AgentArgs {
                 .ok_or_else(|| Failure::usage(format!("--label: {label:?} is not KEY=VALUE")))?;
             config.labels.insert(key.to_owned(), value.to_owned());
         }
+        config.taints = self
+            .taints
+            .iter()
+            .map(|text| parse_taint(text))
+            .collect::<Result<_, _>>()?;
         config.register_node = self.register_node;
         config.pods_max = self.max_pods.unwrap_or(config.pods_max);
         config.pod_processes_max = self.pod_max_pids;

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use trireme_proto::api::core::v1 as core;
 
 use crate::command::cordon::chosen_nodes;
 use crate::exit::{Exit, Failure};
@@ -97,6 +98,18 @@ impl Taint {
             None => self.key.clone(),
         }
     }
+}
+
+/// Parses KEY=VALUE:EFFECT or KEY:EFFECT.
+pub(super) fn parse_taint(text: &str) -> Result<core::Taint, Failure> {
+    let Taint { key, value, effect } = text.parse()?;
+    let missing = || Failure::usage(format!("invalid taint spec: {text}")).help("add an effect, such as :NoSchedule");
+    Ok(core::Taint {
+        key,
+        value,
+        effect: effect.ok_or_else(missing)?,
+        time_added: None,
+    })
 }
 
 /// Taints to add and to remove.

@@ -283,6 +283,8 @@ pub const EVENTS_PER_RECONCILE: usize = 10;
 pub const POOL_ADDRESSES_SEARCHED: usize = 4096;
 /// Maximum number of addresses that a node reports. Every other node looks for a route to each.
 pub const ADDRESSES_PER_NODE: usize = 64;
+/// Maximum number of taints with which an agent registers its node. The scheduler compares each with the tolerations of every pod.
+pub(crate) const TAINTS_AT_REGISTRATION: usize = 32;
 /// Maximum number of those of one type that a load balancer uses. They count towards the limit of its namespace in each kernel.
 pub const LOAD_BALANCER_ADDRESSES_PER_NODE: usize = 8;
 /// Maximum number of ports of its own programs that a node reports.

@@ -10,7 +10,7 @@ mod resources;
 use std::collections::{BTreeMap, BTreeSet};
 
 use trireme_proto::api::{
-    core::v1::{Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, NodeSystemInfo},
+    core::v1::{Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, NodeSystemInfo, Taint},
     meta::v1::ObjectMeta,
 };
 
@@ -21,7 +21,7 @@ pub use crate::kinds::node::INSTALLATION;
 use crate::{
     field_error::FieldErrors,
     kind::metadata_of,
-    limits::{ADDRESSES_PER_NODE, HOST_PORTS_PER_NODE},
+    limits::{ADDRESSES_PER_NODE, HOST_PORTS_PER_NODE, TAINTS_AT_REGISTRATION},
     validation::names,
 };
 
@@ -80,6 +80,18 @@ pub fn registered(name: &str, reported: &Node, installation: Option<&str>, error
     });
     labels.insert(HOSTNAME_LABEL.to_owned(), name.to_owned());
     let reported_spec = reported.spec.clone().unwrap_or_default();
+    if reported_spec.taints.len() > TAINTS_AT_REGISTRATION {
+        errors.field("spec.taints", |errors| {
+            errors.forbidden(format_args!(
+                "a node may register with at most {TAINTS_AT_REGISTRATION} taints"
+            ));
+        });
+    }
+    // The leader notes when it first sees a taint.
+    let taints = reported_spec.taints.into_iter().map(|taint| Taint {
+        time_added: None,
+        ..taint
+    });
     let mut pod_cidrs = reported_spec.pod_cidrs;
     if pod_cidrs.is_empty() && !reported_spec.pod_cidr.is_empty() {
         pod_cidrs.push(reported_spec.pod_cidr);
@@ -94,6 +106,7 @@ pub fn registered(name: &str, reported: &Node, installation: Option<&str>, error
         spec: Some(NodeSpec {
             pod_cidr: pod_cidrs.first().cloned().unwrap_or_default(),
             pod_cidrs,
+            taints: taints.collect(),
             ..NodeSpec::default()
         }),
         status: Some(status(&NodeStatus::default(), reported)),

@@ -81,7 +81,10 @@ fn a_first_report_gives_the_listed_fields_and_no_others() {
     let spec = report.spec.get_or_insert_default();
     spec.pod_cidr = "10.64.1.0/24".to_owned();
     spec.unschedulable = true;
-    spec.taints = vec![Taint::default()];
+    spec.taints = vec![Taint {
+        time_added: Some(Default::default()),
+        ..Taint::default()
+    }];
     let mut errors = FieldErrors::default();
     let node = registered("n1", &report, Some("own"), &mut errors);
     assert!(errors.is_empty());
@@ -92,6 +95,7 @@ fn a_first_report_gives_the_listed_fields_and_no_others() {
     expected.spec = Some(NodeSpec {
         pod_cidr: "10.64.1.0/24".to_owned(),
         pod_cidrs: vec!["10.64.1.0/24".to_owned()],
+        taints: vec![Taint::default()],
         ..NodeSpec::default()
     });
     expected.status = report.status.clone();
@@ -265,4 +269,18 @@ fn a_node_has_a_limited_number_of_addresses() {
     };
     let stored = status(&NodeStatus::default(), &reported);
     assert_eq!(stored.addresses.len(), ADDRESSES_PER_NODE);
+}
+
+#[test]
+fn only_the_first_report_brings_taints_and_only_so_many() {
+    let mut report = mk_labelled(&[]);
+    for (count, is_accepted) in [(TAINTS_AT_REGISTRATION, true), (TAINTS_AT_REGISTRATION + 1, false)] {
+        report.spec.get_or_insert_default().taints = vec![Taint::default(); count];
+        let mut errors = FieldErrors::default();
+        registered("n1", &report, None, &mut errors);
+        assert_eq!(errors.is_empty(), is_accepted, "{count}");
+    }
+    let mut stored = mk_labelled(&[]);
+    refresh(&mut stored, &report, None);
+    assert_eq!(stored.spec, None);
 }
