@@ -187,6 +187,10 @@ async fn a_storage_driver_keeps_the_data_of_pods() {
         put_volume(&cluster, "2Gi", "Filesystem");
         let expanded = eventually("the file system grows", || async { cluster.expanded_claims().pop() }).await;
         assert_eq!((expanded.name.as_str(), expanded.capacity.as_str()), ("data", "2Gi"));
+        // The driver refuses this size while the volume is mounted.
+        put_volume(&cluster, "2Ti", "Filesystem");
+        cluster.put_pod(&with_claim(pod("late", "Never", &["cat", "/data/file"])));
+        reported(&cluster, "uid-late", has_phase("Succeeded")).await;
 
         agent.kill().await;
         cluster.delete_pod("uid-reader", 1);

@@ -39,6 +39,8 @@ use crate::mounts;
 pub const BLOCK_DEVICE: &str = "/dev/loop0";
 /// Key of what the driver says when it attaches a volume, and wants to hear when it mounts it.
 const ATTACHED_TO: &str = "attached-to";
+/// Size beyond which a mounted volume cannot grow, in bytes.
+const MOUNTED_GROWTH_MAX_BYTES: i64 = 1 << 40;
 const EPHEMERAL: &str = "csi.storage.k8s.io/ephemeral";
 
 /// Settings of the driver.
@@ -385,9 +387,11 @@ impl Node for StorageDriver {
         let request = request.into_inner();
         self.note("NodeExpandVolume", &request.volume_id);
         self.existing(&request.volume_id)?;
-        Ok(Response::new(NodeExpandVolumeResponse {
-            capacity_bytes: request.capacity_range.map_or(0, |range| range.required_bytes),
-        }))
+        let capacity_bytes = request.capacity_range.map_or(0, |range| range.required_bytes);
+        if capacity_bytes > MOUNTED_GROWTH_MAX_BYTES {
+            return Err(Status::failed_precondition("a mounted volume cannot grow so much"));
+        }
+        Ok(Response::new(NodeExpandVolumeResponse { capacity_bytes }))
     }
 
     async fn node_get_capabilities(

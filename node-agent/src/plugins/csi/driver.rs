@@ -36,6 +36,11 @@ impl DriverError {
     pub(super) fn is_unknown_volume(&self) -> bool {
         self.code == Code::NotFound
     }
+
+    /// True if the driver cannot expand a volume while it is mounted (CSI 1.9, `NodeExpandVolume` errors).
+    pub(super) fn is_volume_in_use(&self) -> bool {
+        self.code == Code::FailedPrecondition
+    }
 }
 
 /// A registered storage driver.

@@ -280,8 +280,14 @@ impl CsiVolumes {
                 ..used
             };
             let expanded = driver.expand(volume, (staging.as_deref(), &target), (bytes, used));
-            expanded.await.map_err(|error| error.to_string())?;
-            self.note_expansion(order, volume, size);
+            match expanded.await {
+                Ok(()) => self.note_expansion(order, volume, size),
+                // As with the kubelet, the pod runs with the former size.
+                Err(error) if error.is_volume_in_use() => {
+                    tracing::warn!(volume = volume.name, %error, "the driver cannot expand a mounted volume");
+                }
+                Err(error) => return Err(error.to_string()),
+            }
         }
         Ok(())
     }
