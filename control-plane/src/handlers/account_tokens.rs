@@ -5,7 +5,9 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::time::timeout;
 use trireme_logic::{
-    account_tokens::{Issue, IssueError, TokenClaims, TokenProblem, for_nodes::NodeRequest, identify, new_token},
+    account_tokens::{
+        Issue, IssueError, NewToken, TokenClaims, TokenProblem, for_nodes::NodeRequest, identify, new_token,
+    },
     admission::Operation,
     bootstrap_tokens::{BootstrapToken, BootstrapTokenError},
     field_error::FieldErrors,
@@ -19,7 +21,7 @@ use trireme_logic::{
 use trireme_proto::api::{
     authentication::v1::{TokenRequest, TokenRequestStatus, TokenReview, TokenReviewStatus, UserInfo},
     core::v1::{ConfigMap, Secret},
-    meta::v1::Time,
+    meta::v1::{ObjectMeta, Time},
 };
 use trireme_store::kv::Kv;
 
@@ -220,7 +222,7 @@ impl AccountTokens {
     /// cannot be bound to it.
     pub(crate) async fn create(&self, key: &ObjectKey, mut request: TokenRequest) -> Result<TokenRequest, ApiError> {
         Object::set_defaults(&mut request);
-        let name = Object::metadata(&request).name.clone();
+        let ObjectMeta { name, uid, .. } = Object::metadata(&request).clone();
         if !name.is_empty() && name != key.name {
             return Err(ApiError::bad_request(format!(
                 "the name of the provided object ({name}) does not match the name on the URL ({})",
@@ -246,13 +248,21 @@ impl AccountTokens {
             };
             new_token(world, key, spec, issue)
         };
+        let is_other = |new: &NewToken| !uid.is_empty() && new.claims.objects.account.uid != uid;
         let mut made = self.world.read(make);
-        if made.is_err() {
+        if made.as_ref().map_or(true, is_other) {
             // The account may be newer than this server's world.
             self.catch_up().await?;
             made = self.world.read(make);
         }
         let new = made.map_err(refused)?;
+        if is_other(&new) {
+            let actual = &new.claims.objects.account.uid;
+            let why = format!(
+                "the UID in the token request ({uid}) does not match the UID of the service account ({actual})"
+            );
+            return Err(ApiError::conflict(request.info(), &key.name, why));
+        }
         let token = self.keys.sign(&TokenClaims::Bound(new.claims)).await?;
         let seconds = new.expires_at;
         request.status = Some(TokenRequestStatus {

@@ -166,3 +166,14 @@ async fn the_audiences_of_a_review_are_limited() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_token_is_refused_for_an_earlier_account_of_the_name() {
+    let server = cluster().await;
+    let (admin, account) = (Http::admin(&server), "/api/v1/namespaces/shop/serviceaccounts/robot");
+    let own = admin.get(account).await.good().json()["metadata"]["uid"].clone();
+    for (uid, code) in [(own, 201), (json!("earlier"), 409)] {
+        let request = json!({"metadata": {"uid": uid}, "spec": {}});
+        assert_eq!(admin.post(&format!("{account}/token"), &request).await.code, code);
+    }
+}
