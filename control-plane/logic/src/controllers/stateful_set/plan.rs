@@ -93,6 +93,7 @@ impl<'a> Plan<'a> {
 
     /// Adds all writes to the outcome.
     pub(super) fn run(mut self, outcome: &mut Outcome) {
+        self.keep_wanted_claims();
         if self.tend_wanted() && self.remove_surplus() {
             self.update();
         }
@@ -132,6 +133,19 @@ impl<'a> Plan<'a> {
 
     fn is_ordered(&self) -> bool {
         self.spec.pod_management_policy != "Parallel"
+    }
+
+    /// Gives the claims of all wanted pods their owner, whatever state a pod or one below it has. After a scale-down that was taken
+    /// back, they belong to a terminating pod, and would go with it.
+    fn keep_wanted_claims(&mut self) {
+        let wanted = self.pods.range(self.range());
+        let wanted: Vec<(i64, &Pod)> = wanted.map(|(ordinal, pod)| (*ordinal, *pod)).collect();
+        for (ordinal, pod) in wanted {
+            if self.is_full() {
+                return;
+            }
+            self.own_claims(pod, ordinal, false);
+        }
     }
 
     fn own_claims(&mut self, pod: &Pod, ordinal: i64, is_removed: bool) {
@@ -251,7 +265,6 @@ impl<'a> Plan<'a> {
             }
             return false;
         }
-        self.own_claims(pod, ordinal, false);
         if pods::status(pod).phase == "Pending" {
             self.create_claims(ordinal);
         }

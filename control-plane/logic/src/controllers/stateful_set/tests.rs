@@ -360,6 +360,31 @@ fn claims_outlive_their_pods() {
     assert_eq!(claims(&harness).len(), 2);
 }
 
+#[test]
+fn a_scale_down_that_is_taken_back_keeps_the_claims() {
+    let mut harness = with_claims(15, "Retain", "Delete");
+    let hold = |harness: &mut Harness, name: &str, finalizers: &[&str]| {
+        harness.change::<Pod>("default", name, |pod| {
+            pod.metadata.as_mut().unwrap().finalizers = finalizers.iter().map(|name| (*name).to_owned()).collect();
+        });
+    };
+    let owners_after = |harness: &mut Harness, replicas| {
+        harness.change::<StatefulSet>("default", "web", |set| {
+            set.spec.as_mut().unwrap().replicas = Some(replicas);
+        });
+        harness.settle();
+        let claim = harness.get::<PersistentVolumeClaim>("default", "data-web-1");
+        metadata_of(claim).owner_references.len()
+    };
+    for name in ["web-0", "web-1"] {
+        hold(&mut harness, name, &["example.com/hold"]);
+    }
+    assert_eq!(owners_after(&mut harness, 1), 1);
+    // The set is ordered, and waits for this pod.
+    harness.delete::<Pod>("default", "web-0", None);
+    assert_eq!(owners_after(&mut harness, 2), 0);
+}
+
 /// Case 19 of the contract.
 #[test]
 fn claims_go_with_the_set_if_the_policy_says_so() {
