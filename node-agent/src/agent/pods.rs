@@ -512,7 +512,7 @@ impl PodState {
         }
     }
 
-    /// Returns the running containers with probes: id, start time and object.
+    /// Returns the running containers with probes: id, start time and object. As with the kubelet, probes wait for `postStart`.
     pub(in crate::agent) fn probed_containers(&self, now: Now) -> Vec<(String, Tick, Arc<Container>)> {
         if !self.is_assigned {
             return Vec::new();
@@ -522,7 +522,9 @@ impl PodState {
             .containers
             .iter()
             .filter(|container| container.state == ContainerState::Running);
+        let hooks = &self.observed.journal.pending_hooks;
         running
+            .filter(|info| hooks.get(&info.name) != Some(&info.attempt))
             .filter_map(|info| {
                 let container = self.probed.get(&info.name)?;
                 Some((info.id.clone(), self.started_at(info, now), Arc::clone(container)))
@@ -621,6 +623,19 @@ mod tests {
         }];
         state.adopt_probes(Now::read());
         state
+    }
+
+    #[test]
+    fn probes_wait_for_the_start_hook_of_their_run() {
+        let container = Container {
+            liveness_probe: Some(Box::default()),
+            ..Container::default()
+        };
+        let mut state = adopted(&container, "new");
+        for (attempt, count) in [(0, 0), (1, 1)] {
+            state.observed.journal.pending_hooks.insert(String::new(), attempt);
+            assert_eq!(state.probed_containers(Now::read()).len(), count);
+        }
     }
 
     #[test]
