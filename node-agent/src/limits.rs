@@ -95,6 +95,8 @@ pub(crate) const LAYERS_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const IMAGE_CONFIGURATION_MAX_BYTES: usize = 4 << 20;
 /// Maximum length of the user that a pulled image names, in bytes.
 pub(crate) const IMAGE_USER_MAX_BYTES: usize = 1_024;
+/// Maximum size that the agent reads of a process's command line, in bytes. With `PR_SET_MM_MAP`, a pod can give its own any size.
+pub(crate) const COMMAND_LINE_MAX_BYTES: u64 = 64 << 10;
 /// Maximum size of an image's `/etc/passwd` and `/etc/group` with an old containerd, in bytes. Parsed, they take many times that.
 pub(crate) const USER_FILE_MAX_BYTES: u64 = 1 << 20;
 /// Maximum length of a chain of links to these files.

@@ -9,6 +9,7 @@ use crate::{limits, mounts};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::BTreeSet;
+use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -183,9 +184,12 @@ pub(super) fn processes() -> impl Iterator<Item = i32> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-/// Returns the command line of a process; an empty one if it has exited.
+/// Returns the beginning of a process's command line; an empty one if it has exited.
 pub(super) fn command_line(process: i32) -> Vec<u8> {
-    std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default()
+    let mut line = Vec::new();
+    let file = std::fs::File::open(format!("/proc/{process}/cmdline"));
+    let read = file.and_then(|file| file.take(limits::COMMAND_LINE_MAX_BYTES).read_to_end(&mut line));
+    read.map_or_else(|_| Vec::new(), |_| line)
 }
 
 /// Returns true if the command line of a process has this word.
@@ -219,6 +223,19 @@ mod tests {
     use super::*;
     use nix::mount::{MsFlags, mount};
     use nix::sched::{CloneFlags, unshare};
+
+    #[test]
+    fn only_the_beginning_of_a_command_line_is_read() {
+        let limit = usize::try_from(limits::COMMAND_LINE_MAX_BYTES).unwrap();
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", "echo; read line", &"x".repeat(limit)]);
+        let piped = std::process::Stdio::piped;
+        let mut child = shell.stdin(piped()).stdout(piped()).spawn().unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        let line = command_line(i32::try_from(child.id()).unwrap());
+        child.wait().unwrap();
+        assert_eq!(line.len(), limit);
+    }
 
     #[test]
     fn a_shim_names_its_sandbox() {
