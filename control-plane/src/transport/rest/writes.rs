@@ -228,7 +228,7 @@ impl RestService {
     pub(super) async fn delete_collection(&self, asked: &Asked<'_>, body: &mut Body) -> Result<Response, ApiError> {
         let form = self.form(asked, AnswerOf::Range)?;
         let (options, _) = delete_options(&self.registry, asked, body).await?;
-        let range = list_request(asked, ListOptions::selectors(&asked.query))?;
+        let range = list_request(asked, ListOptions::of_deletion(&asked.query)?)?;
         let (registry, permit) = (&self.registry, &asked.permit);
         let ops = permit.request().ops();
         let found = registry.delete_collection(permit, ops, &range, &options).await?;

@@ -99,7 +99,15 @@ impl ListOptions {
         })
     }
 
-    /// Parses only the selectors, for a watch or a deletion.
+    /// Parses selectors and limit of a deletion.
+    pub(in super::super) fn of_deletion(query: &Query) -> Result<Self, ApiError> {
+        Ok(Self {
+            limit: limit_of(query)?,
+            ..Self::selectors(query)
+        })
+    }
+
+    /// Parses only the selectors.
     pub(in super::super) fn selectors(query: &Query) -> Self {
         Self {
             label_selector: query.get("labelSelector").to_owned(),

@@ -177,3 +177,15 @@ async fn a_token_is_refused_for_an_earlier_account_of_the_name() {
         assert_eq!(admin.post(&format!("{account}/token"), &request).await.code, code);
     }
 }
+
+#[tokio::test]
+async fn the_deletion_of_a_collection_ends_at_its_limit() {
+    let server = TestServer::start().await;
+    let (admin, all) = (Http::admin(&server), "/api/v1/namespaces/default/serviceaccounts");
+    for name in ["a", "b", "c"] {
+        admin.post(all, &json!({"metadata": {"name": name}})).await.good();
+    }
+    let deleted = admin.delete(&format!("{all}?limit=2")).await.good().json();
+    assert_eq!(deleted["items"].as_array().map(Vec::len), Some(2));
+    assert_eq!(names(&admin, all).await, ["c"]);
+}
