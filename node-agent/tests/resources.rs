@@ -625,3 +625,30 @@ async fn a_container_that_restarts_for_a_resize_changes_the_limit_of_its_pod() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_mounted_volume_must_exist() {
+    on_containerd(|cluster, config| async move {
+        let agent = Agent::start(&config);
+        let with_volume = |name: &str, mounts: usize| {
+            let mut pod = pod(name, "Always", &[]);
+            let spec = pod.spec.as_mut().unwrap();
+            let volume = serde_json::json!({"name": "key", "secret": {"secretName": "absent"}});
+            spec.volumes = vec![serde_json::from_value(volume).unwrap()];
+            let mount = serde_json::json!({"name": "key", "mountPath": "/key"});
+            spec.containers[0].volume_mounts = vec![serde_json::from_value(mount).unwrap(); mounts];
+            pod
+        };
+        cluster.put_pod(&with_volume("unused", 0));
+        cluster.put_pod(&with_volume("mounted", 1));
+        reported(&cluster, "uid-unused", is_ready).await;
+        let waits = |status: &PodStatus| {
+            let state = status.container_statuses.first().and_then(|one| one.state.as_ref());
+            let waiting = state.and_then(|state| state.waiting.as_ref());
+            waiting.is_some_and(|waiting| waiting.message.contains("absent"))
+        };
+        reported(&cluster, "uid-mounted", waits).await;
+        agent.stop().await;
+    })
+    .await;
+}

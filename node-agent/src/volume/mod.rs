@@ -24,6 +24,7 @@ use crate::pod::{NodeFacts, References};
 use crate::runtime::PodIdentity;
 use content::Content;
 use persistent::Place;
+use std::collections::BTreeSet;
 use std::fs::FileType;
 use std::io::{self, Read as _, Write as _};
 use std::net::IpAddr;
@@ -31,7 +32,7 @@ use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, PermissionsExt as 
 use std::path::Path;
 use std::sync::Arc;
 use tokens::PodTokens;
-use trireme_proto::api::core::v1::{HostPathVolumeSource, Pod, Volume};
+use trireme_proto::api::core::v1::{HostPathVolumeSource, Pod, PodSpec, Volume};
 
 /// All users in the pod can write to a new volume, as with Kubernetes' emptyDir and Rancher's local-path provisioner.
 const OPEN_DIRECTORY_MODE: u32 = 0o777;
@@ -86,17 +87,31 @@ pub(crate) fn prepare(
     let mut in_memory = memory::budget_of(sources.pod);
     // Update the other volumes even if one fails.
     let mut outcome = Ok(());
+    let mounted = mounted_volumes(spec_of(sources.pod));
     for volume in &spec_of(sources.pod).volumes {
-        outcome = outcome.and(prepare_one(
-            sources,
-            tokens,
-            &pod_directory,
-            volume,
-            &mut budget,
-            &mut in_memory,
-        ));
+        match prepare_one(sources, tokens, &pod_directory, volume, &mut budget, &mut in_memory) {
+            // As with the kubelet, no container waits for a volume that none mounts.
+            Err(VolumeError::Content { .. }) if may_be_missing(volume) && !mounted.contains(volume.name.as_str()) => {}
+            prepared => outcome = outcome.and(prepared),
+        }
     }
     outcome
+}
+
+/// Returns the names of the volumes that containers mount.
+fn mounted_volumes(spec: &PodSpec) -> BTreeSet<&str> {
+    let containers = spec.containers.iter().chain(&spec.init_containers);
+    let mounts = containers.flat_map(|container| &container.volume_mounts);
+    mounts.map(|mount| mount.name.as_str()).collect()
+}
+
+/// Returns true if the volume may be missing while no container mounts it. A claim may not: a later debug container could mount it
+/// although it was refused.
+fn may_be_missing(volume: &Volume) -> bool {
+    let source = volume.volume_source.as_ref();
+    source.is_some_and(|source| {
+        memory::can_hold_secrets(source) || source.config_map.is_some() || source.host_path.is_some()
+    })
 }
 
 fn prepare_one(

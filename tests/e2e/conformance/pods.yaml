@@ -127,7 +127,7 @@
   pod: {restartPolicy: Never, containers: [{command: [/absent]}]}
   becomes: {/status/phase: Failed, /status/containerStatuses/0/state/terminated/reason: StartError}
 - spec: A volume whose source is missing
-  pod: {containers: [{args: [pause]}], volumes: [{name: files, configMap: {name: absent}}]}
+  pod: {containers: [{args: [pause], volumeMounts: [{name: files, mountPath: /files}]}], volumes: [{name: files, configMap: {name: absent}}]}
   becomes: {/status/containerStatuses/0/state/waiting/reason: ContainerCreating}
   stays: {/status/phase: Pending}
 - spec: A volume of huge pages
