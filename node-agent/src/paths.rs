@@ -91,6 +91,12 @@ pub(crate) fn volume_marks(volumes: &Path) -> PathBuf {
     volumes.with_extension("used")
 }
 
+/// Reads a file of `/proc` about another process. A pod can give its processes, control groups and interfaces names that are not
+/// UTF-8, and must not hide them that way.
+pub(crate) fn read_lossy(path: impl AsRef<Path>) -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&std::fs::read(path)?).into_owned())
+}
+
 /// Works on files outside the worker threads. A panic becomes an error.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,

@@ -168,7 +168,7 @@ fn parent_of(process: i32) -> Option<i32> {
 }
 
 fn status_field(process: i32, name: &str) -> Option<String> {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let status = crate::paths::read_lossy(format!("/proc/{process}/status")).ok()?;
     let value = status.lines().find_map(|line| line.strip_prefix(name))?;
     Some(value.trim().to_owned())
 }
@@ -235,6 +235,15 @@ mod tests {
         let line = command_line(i32::try_from(child.id()).unwrap());
         child.wait().unwrap();
         assert_eq!(line.len(), limit);
+    }
+
+    #[test]
+    fn a_process_cannot_hide_behind_its_name() {
+        let is_found = std::thread::spawn(|| {
+            std::fs::write("/proc/thread-self/comm", b"\xff").unwrap();
+            status_field(nix::unistd::gettid().as_raw(), "PPid:").is_some()
+        });
+        assert!(is_found.join().unwrap());
     }
 
     #[test]

@@ -244,7 +244,7 @@ fn device_name(number: &str) -> Option<String> {
 
 /// Reads the network interfaces that a process sees, without the loopback interface.
 pub(super) fn interfaces(process: &str) -> Vec<InterfaceFigures> {
-    let text = std::fs::read_to_string(format!("/proc/{process}/net/dev")).unwrap_or_default();
+    let text = crate::paths::read_lossy(format!("/proc/{process}/net/dev")).unwrap_or_default();
     parse_interfaces(&text)
 }
 

@@ -112,7 +112,7 @@ fn kibibytes(text: &str, name: &str) -> Option<u64> {
 
 /// Returns the session of a process, or `None` if it has ended.
 pub(super) fn session_of(process: i32) -> Option<i32> {
-    let text = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    let text = crate::paths::read_lossy(format!("/proc/{process}/stat")).ok()?;
     Some(process_stat(&text)?.0)
 }
 
@@ -143,13 +143,13 @@ impl Sessions {
                 continue;
             };
             // A process can end at any time.
-            let Ok(stat) = std::fs::read_to_string(entry.path().join("stat")) else {
+            let Ok(stat) = crate::paths::read_lossy(entry.path().join("stat")) else {
                 continue;
             };
             let Some((session, cpu_nanos)) = process_stat(&stat).filter(|(session, _)| *session != process) else {
                 continue;
             };
-            let status = std::fs::read_to_string(entry.path().join("status")).unwrap_or_default();
+            let status = crate::paths::read_lossy(entry.path().join("status")).unwrap_or_default();
             let memory_bytes = kibibytes(&status, "VmRSS:").unwrap_or(0) * BYTES_PER_KIBIBYTE;
             let sum = sessions.entry(session).or_insert(Counters {
                 cpu_nanos: 0,

@@ -231,7 +231,7 @@ pub(crate) async fn memory_of(runtime: &dyn Runtime, container_id: &str) -> Opti
 
 /// Returns the source for a container's main process, or `None` if the process has ended.
 fn source_of(process: i32, container_id: &str) -> Option<Source> {
-    let groups = std::fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?;
+    let groups = crate::paths::read_lossy(format!("/proc/{process}/cgroup")).ok()?;
     match ControlGroup::find(Path::new(cgroup::ROOT), &groups, container_id) {
         Some(group) => Some(Source::Group(group)),
         None => machine::session_of(process).map(Source::Session),

@@ -60,7 +60,7 @@ pub(super) fn group_of(pid: i32) -> Option<i32> {
 }
 
 fn stat_fields(pid: i32) -> Option<Vec<String>> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let text = crate::paths::read_lossy(format!("/proc/{pid}/stat")).ok()?;
     // The command name is in parentheses and can contain any character.
     let (_, after_name) = text.rsplit_once(')')?;
     Some(after_name.split_whitespace().map(str::to_owned).collect())
