@@ -6,7 +6,7 @@
 
 use crate::paths::{self, Layout, join_component, make_private_directory, replace_file};
 use crate::pod::resize::{Grants, Outdated};
-use crate::runtime::PodIdentity;
+use crate::runtime::{ContainerInfo, PodIdentity};
 use crate::time::{Moment, Tick, boot_id};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -158,6 +158,11 @@ pub(crate) struct Termination {
 }
 
 impl PodJournal {
+    /// Returns true if the postStart hook of this run may not have ended.
+    pub(crate) fn awaits_hook(&self, run: &ContainerInfo) -> bool {
+        self.pending_hooks.get(&run.name) == Some(&run.attempt)
+    }
+
     /// Drops monotonic times from before the machine's last boot. Containers ended with it.
     fn forget_ticks(&mut self) {
         self.active_since = None;

@@ -10,7 +10,7 @@ use crate::pod::containers::may_run;
 use crate::pod::machine::{allowed_grace, grace_seconds};
 use crate::pod::probe::{ProbeKind, ProbeState};
 use crate::pod::resize::{self, Grants};
-use crate::pod::spec::spec_of;
+use crate::pod::spec::{all_containers, spec_of};
 use crate::pod::{Failure, Goal, ImageObservation, Observed, Operation, Scope, VolumeObservation};
 use crate::runtime::{ContainerInfo, ContainerState, PodIdentity, SandboxState};
 use crate::time::{Now, Tick};
@@ -118,7 +118,7 @@ impl PodState {
                 || container.startup_probe.is_some()
         };
         let spec = spec_of(&pod);
-        let probed = spec.containers.iter().chain(&spec.init_containers).filter(has_probe);
+        let probed = all_containers(spec).filter(has_probe);
         let probed = probed.map(|container| (container.name.clone(), Arc::new(container.clone())));
         self.probed = probed.collect();
         let have_changed = self
@@ -247,7 +247,7 @@ impl PodState {
         let kill_at = began.plus(allowed_grace(observed, seconds));
         let specs = self.pod.iter().map(|pod| spec_of(pod));
         let has_start_hook = specs
-            .flat_map(|spec| spec.containers.iter().chain(&spec.init_containers))
+            .flat_map(all_containers)
             .filter_map(|container| container.lifecycle.as_ref())
             .any(|hooks| hooks.post_start.is_some());
         let count = self.busy.len();
@@ -373,7 +373,7 @@ impl PodState {
 
     fn restarts_for_resources(&self, info: &ContainerInfo) -> bool {
         let spec = self.pod.iter().map(|pod| spec_of(pod));
-        let mut containers = spec.flat_map(|spec| spec.containers.iter().chain(&spec.init_containers));
+        let mut containers = spec.flat_map(all_containers);
         let container = containers.find(|container| container.name == info.name);
         container.is_some_and(|container| resize::must_restart(&self.observed.journal, container, info))
     }
@@ -522,9 +522,8 @@ impl PodState {
             .containers
             .iter()
             .filter(|container| container.state == ContainerState::Running);
-        let hooks = &self.observed.journal.pending_hooks;
         running
-            .filter(|info| hooks.get(&info.name) != Some(&info.attempt))
+            .filter(|info| !self.observed.journal.awaits_hook(info))
             .filter_map(|info| {
                 let container = self.probed.get(&info.name)?;
                 Some((info.id.clone(), self.started_at(info, now), Arc::clone(container)))

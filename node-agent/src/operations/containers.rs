@@ -9,7 +9,7 @@ use crate::paths::blocking;
 use crate::plugins::devices::DeviceError;
 use crate::pod::hosts;
 use crate::pod::machine::{grace_seconds, is_sidecar};
-use crate::pod::spec::spec_of;
+use crate::pod::spec::{all_containers, spec_of};
 use crate::runtime::{ContainerConfig, ImageDetails, ImageUser, SandboxConfig, Security, SecurityProfile};
 use crate::volume;
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ pub(crate) type Targets = BTreeMap<String, Target>;
 impl Order {
     pub(super) fn container(&self, name: &str) -> Option<&Container> {
         let spec = spec_of(self.pod.as_deref()?);
-        let mut all = spec.containers.iter().chain(&spec.init_containers);
+        let mut all = all_containers(spec);
         all.find(|container| container.name == name)
     }
 

@@ -5,7 +5,7 @@
 //! and what a container still has while it differs.
 
 use super::containers::may_run;
-use super::spec::spec_of;
+use super::spec::{all_containers, spec_of};
 use crate::convert::quantity_value;
 use crate::events::PodEvent;
 use crate::journal::PodJournal;
@@ -119,7 +119,7 @@ fn value(list: &BTreeMap<String, String>, resource: &str) -> Option<i128> {
 
 /// Returns what the pod and its containers ask for.
 pub(crate) fn wanted(spec: &PodSpec) -> Grants {
-    let containers = spec.containers.iter().chain(&spec.init_containers);
+    let containers = all_containers(spec);
     let of_containers = containers.map(|container| (container.name.clone(), Grant::of(container.resources.as_ref())));
     let of_pod = spec
         .resources

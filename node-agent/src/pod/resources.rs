@@ -1,7 +1,7 @@
 //! Requests and limits of a pod as a whole, its quality of service class, and the OOM scores that follow from them. Pure.
 
 use super::machine::is_sidecar;
-use super::spec::spec_of;
+use super::spec::{all_containers, spec_of};
 use crate::convert::quantity_value;
 use std::collections::BTreeMap;
 use trireme_proto::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
@@ -75,10 +75,6 @@ impl QosClass {
             Self::BestEffort => "BestEffort",
         }
     }
-}
-
-fn all_containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
-    spec.containers.iter().chain(&spec.init_containers)
 }
 
 fn positive(quantities: &BTreeMap<String, Quantity>, resource: &str) -> Option<i128> {

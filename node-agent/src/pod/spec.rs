@@ -38,6 +38,11 @@ pub(crate) fn spec_of(pod: &Pod) -> &PodSpec {
     pod.spec.as_ref().unwrap_or(&EMPTY)
 }
 
+/// Returns the normal containers, then the init containers.
+pub(crate) fn all_containers(spec: &PodSpec) -> impl Iterator<Item = &Container> + Clone {
+    spec.containers.iter().chain(&spec.init_containers)
+}
+
 /// Returns the containers that run as long as the pod: the normal ones, then the sidecars.
 pub(crate) fn lasting_containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
     let sidecars = spec.init_containers.iter().filter(|container| is_sidecar(container));
@@ -71,7 +76,7 @@ fn process_target(input: &Input<'_>, pod: &Pod, container: &Container) -> Result
 /// Returns the configuration of the pod's next sandbox.
 pub(crate) fn sandbox_config(input: &Input<'_>, pod: &Pod, attempt: u32) -> SandboxConfig {
     let spec = spec_of(pod);
-    let containers = spec.containers.iter().chain(&spec.init_containers);
+    let containers = all_containers(spec);
     let is_privileged = |container: &Container| {
         container
             .security_context

@@ -209,7 +209,7 @@ impl Builder<'_> {
                 let verdict = self.input.observed.probes.get(&info.id);
                 let has_startup = container.startup_probe.is_some();
                 let has_readiness = container.readiness_probe.is_some();
-                let awaits_hook = self.journal.pending_hooks.get(&container.name) == Some(&info.attempt);
+                let awaits_hook = self.journal.awaits_hook(info);
                 let is_started = !awaits_hook && (!has_startup || verdict.is_some_and(|verdict| verdict.started));
                 let is_ready = is_started && (!has_readiness || verdict.is_some_and(|verdict| verdict.ready));
                 status.started = Some(is_started);

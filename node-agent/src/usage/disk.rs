@@ -6,7 +6,7 @@ use crate::convert::quantity_value;
 use crate::limits;
 use crate::paths::{Layout, TERMINATION_DIRECTORY, join_component};
 use crate::pod::resources::{MILLI_PER_UNIT, QosClass};
-use crate::pod::spec::spec_of;
+use crate::pod::spec::{all_containers, spec_of};
 use crate::pod::{References, hosts};
 use crate::pressure::storage::{self, PodDisk};
 use crate::pressure::{Signal, Supplies, Supply};
@@ -94,7 +94,7 @@ impl PodFiles {
             let size = bound.spec.as_ref()?.capacity.get("storage").and_then(quantity_value);
             Some((place, u64::try_from(size.unwrap_or(0) / MILLI_PER_UNIT).unwrap_or(0)))
         });
-        let specified = spec_of(pod).containers.iter().chain(&spec_of(pod).init_containers);
+        let specified = all_containers(spec_of(pod));
         let sub_path_mounts = specified
             .flat_map(|container| &container.volume_mounts)
             .filter(|mount| !mount.sub_path.is_empty() || !mount.sub_path_expr.is_empty())

@@ -8,7 +8,7 @@ use crate::limits;
 use crate::paths::join_relative;
 use crate::pod::References;
 use crate::pod::env::{Budget, ConfigProblem, Context, field_value, resource_value};
-use crate::pod::spec::spec_of;
+use crate::pod::spec::{all_containers, spec_of};
 use crate::runtime::PodIdentity;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -229,7 +229,7 @@ fn keep_to_pod(token: &mut File, spec: &PodSpec) {
 /// Returns the user of all containers, if the pod names the same one for each.
 fn only_user(spec: &PodSpec) -> Option<u32> {
     let of_pod = spec.security_context.as_ref().and_then(|security| security.run_as_user);
-    let containers = spec.containers.iter().chain(&spec.init_containers);
+    let containers = all_containers(spec);
     let mut users = containers.map(|container| {
         container
             .security_context

@@ -19,7 +19,7 @@ use crate::limits;
 use crate::mounts::unmount_below;
 use crate::paths::{Layout, create_shared, join_component, make_private_directory, open_shared, remove_tree};
 use crate::pod::env::{Budget, Context};
-use crate::pod::spec::spec_of;
+use crate::pod::spec::{all_containers, spec_of};
 use crate::pod::{NodeFacts, References};
 use crate::runtime::PodIdentity;
 use content::Content;
@@ -100,7 +100,7 @@ pub(crate) fn prepare(
 
 /// Returns the names of the volumes that containers mount.
 fn mounted_volumes(spec: &PodSpec) -> BTreeSet<&str> {
-    let containers = spec.containers.iter().chain(&spec.init_containers);
+    let containers = all_containers(spec);
     let mounts = containers.flat_map(|container| &container.volume_mounts);
     mounts.map(|mount| mount.name.as_str()).collect()
 }

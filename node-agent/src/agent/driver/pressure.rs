@@ -11,7 +11,7 @@ use crate::limits;
 use crate::pod::VolumeObservation;
 use crate::pod::containers::may_run;
 use crate::pod::resources::{self, Amounts, MILLI_PER_UNIT, QosClass, container_requests, is_critical, priority};
-use crate::pod::spec::spec_of;
+use crate::pod::spec::{all_containers, spec_of};
 use crate::pressure::images::{ImageBook, surplus_bytes};
 use crate::pressure::ranking::{self, ContainerUse, PodUse};
 use crate::pressure::reclaim::ReclaimWait;
@@ -425,7 +425,7 @@ fn pod_use(
             Signal::NodefsInodesFree | Signal::ImagefsInodesFree => files.inodes,
         })
     };
-    let containers = spec.containers.iter().chain(&spec.init_containers);
+    let containers = all_containers(spec);
     let containers: Vec<ContainerUse> = containers
         .map(|container| ContainerUse {
             name: container.name.clone(),

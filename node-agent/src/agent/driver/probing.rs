@@ -3,7 +3,7 @@
 use super::{Driver, Event};
 use crate::events::PodEvent;
 use crate::pod::probe::{ProbeKind, probe_of};
-use crate::pod::spec::spec_of;
+use crate::pod::spec::{all_containers, spec_of};
 use crate::prober::{self, Pass, Problem};
 use crate::time::Now;
 use std::collections::BTreeSet;
@@ -20,13 +20,10 @@ impl Driver {
     ) {
         let Some(state) = self.pods.get_mut(uid) else { return };
         state.probing.remove(&(container_id.to_owned(), kind));
-        let container = state.pod.as_deref().and_then(|pod| {
-            let spec = spec_of(pod);
-            spec.containers
-                .iter()
-                .chain(&spec.init_containers)
-                .find(|container| container.name == name)
-        });
+        let container = state
+            .pod
+            .as_deref()
+            .and_then(|pod| all_containers(spec_of(pod)).find(|container| container.name == name));
         let Some(container) = container else { return };
         let told = match outcome {
             Ok(Pass { warning: None }) => None,

@@ -9,7 +9,7 @@ mod step;
 use super::containers::{Run, exit_code_of_init, may_run, newest_run, record_observations};
 use super::env::Budget;
 use super::restart::{AfterEnd, RestartPolicy, after_end};
-use super::spec::{debug_containers, runtime_handler, sandbox_config, spec_of};
+use super::spec::{all_containers, debug_containers, runtime_handler, sandbox_config, spec_of};
 use super::status::{self, Waiting};
 use super::{Goal, Input, Observed, Operation, Plan, VolumeObservation, resize, user_namespace};
 use crate::journal::{Finish, PodJournal, Termination};
@@ -360,7 +360,7 @@ impl<'a> Machine<'a> {
 
     fn wait_all(&mut self, reason: &'static str, message: &str) {
         let Some(pod) = self.input.pod else { return };
-        for container in spec_of(pod).containers.iter().chain(&spec_of(pod).init_containers) {
+        for container in all_containers(spec_of(pod)) {
             self.waiting.insert(
                 container.name.clone(),
                 Waiting {

@@ -2,7 +2,7 @@
 
 use super::Machine;
 use crate::pod::resize::{self, Grant, Resized};
-use crate::pod::spec::{resources, spec_of};
+use crate::pod::spec::{all_containers, resources, spec_of};
 use crate::pod::{Operation, Scope};
 use crate::runtime::Resources;
 use trireme_proto::api::core::v1::{Container, Pod};
@@ -53,7 +53,7 @@ impl Machine<'_> {
             };
             (!resize::must_restart(&self.journal, container, info)).then_some(change)
         };
-        let containers = spec.containers.iter().chain(&spec.init_containers);
+        let containers = all_containers(spec);
         let mut changes: Vec<Resized> = containers.filter_map(change).collect();
         changes.extend(of_pod);
         (!changes.is_empty()).then_some(Operation::Resize(changes))

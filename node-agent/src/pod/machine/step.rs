@@ -86,7 +86,7 @@ impl Machine<'_> {
         }
         match run {
             // The agent ended before the hook did, or the call that started the container was cut off.
-            Run::Running(info) if self.has_pending_hook(container, info) && !self.is_held(container) => {
+            Run::Running(info) if self.journal.awaits_hook(info) && !self.is_held(container) => {
                 self.is_start_pending |= self.is_first_run(sandbox, container);
                 Step::Do(Operation::StartContainer {
                     container_id: info.id.clone(),
@@ -113,10 +113,6 @@ impl Machine<'_> {
             }
             Run::Never | Run::Ended(_) => self.start_step(pod, sandbox, container),
         }
-    }
-
-    fn has_pending_hook(&self, container: &Container, info: &ContainerInfo) -> bool {
-        self.journal.pending_hooks.get(&container.name) == Some(&info.attempt)
     }
 
     fn running_step(&mut self, pod: &Pod, container: &Container, info: &ContainerInfo) -> Step {
