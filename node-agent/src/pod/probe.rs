@@ -40,7 +40,11 @@ struct Tally {
 
 impl Tally {
     fn record(&mut self, probe: &Probe, succeeded: bool, now: Tick) {
-        self.last_at = Some(now);
+        // The first probe runs as early as it may. Its failure does not count, so that a container has as many whole periods as
+        // the threshold says. The kubelet's first probe comes up to one period later.
+        if self.last_at.replace(now).is_none() && !succeeded {
+            return;
+        }
         if succeeded {
             self.successes = self.successes.saturating_add(1);
             self.failures = 0;
@@ -269,7 +273,7 @@ mod tests {
         let container = container();
         let mut state = ProbeState::default();
         state.record(&container, ProbeKind::Startup, true, at(1));
-        for (second, must_restart) in [(2, false), (3, false), (4, true)] {
+        for (second, must_restart) in [(1, false), (2, false), (3, false), (4, true)] {
             state.record(&container, ProbeKind::Liveness, false, at(second));
             assert_eq!(state.verdict(&container).must_restart, must_restart, "at {second}");
         }
@@ -313,12 +317,12 @@ mod tests {
         state.record(&container, ProbeKind::Readiness, true, at(2));
         let readiness = Some((at(7), ProbeKind::Readiness));
         assert_eq!(state.due(&container, at(0), true).min(), readiness);
-        for second in 3..6 {
+        for second in 3..7 {
             state.record(&container, ProbeKind::Liveness, false, at(second));
         }
         assert_eq!(state.due(&container, at(0), false).min(), readiness, "it is restarted");
         let mut state = ProbeState::default();
-        for second in 1..3 {
+        for second in 1..4 {
             state.record(&container, ProbeKind::Startup, false, at(second));
         }
         assert_eq!(state.due(&container, at(0), false).min(), None);
@@ -339,5 +343,17 @@ mod tests {
             ProbeState::default().due(&Container::default(), at(0), false).min(),
             None
         );
+    }
+
+    #[test]
+    fn a_container_has_its_threshold_of_periods_to_start() {
+        let container = container();
+        let (mut state, mut last) = (ProbeState::default(), at(0));
+        while let Some((due, kind)) = state.due(&container, at(0), false).min() {
+            state.record(&container, kind, false, due);
+            last = due;
+        }
+        assert!(state.verdict(&container).must_restart);
+        assert_eq!(last, at(2 * 5));
     }
 }
