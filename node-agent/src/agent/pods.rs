@@ -283,7 +283,11 @@ impl PodState {
 
     /// Returns true if the runtime list with number `inventory` is new enough to decide on this pod.
     pub(in crate::agent) fn is_ready_to_plan(&self, inventory: u64) -> bool {
-        let is_closed = self.busy.contains_key(&Scope::Pod) || self.busy.contains_key(&Scope::Volumes);
+        // A stop can last the whole grace period. No operation begins meanwhile, but the status must follow the containers.
+        let is_closed = self.busy.iter().any(|(scope, busy)| {
+            let is_stop = matches!(busy.operation, Some(Operation::StopContainers { .. }));
+            matches!(scope, Scope::Pod | Scope::Volumes) && !is_stop
+        });
         self.is_dirty && !is_closed && inventory > self.stale_until && self.rests_until.is_none()
     }
 
@@ -887,6 +891,28 @@ mod tests {
         }
         assert!(!state.may_begin(&Scope::Image("next".to_owned())));
         assert!(state.may_begin(&Scope::Container("main".to_owned())));
+    }
+
+    #[tokio::test]
+    async fn a_pod_has_a_new_status_while_its_containers_stop() {
+        let stop = Operation::StopContainers {
+            container_ids: vec!["web".to_owned(), "proxy".to_owned()],
+            grace: Duration::from_secs(30),
+        };
+        for (operation, is_planned) in [(stop, true), (Operation::RemoveData, false)] {
+            let mut state = PodState::new(PodIdentity::default());
+            let scope = state.scope_of(Some(&operation));
+            let busy = Busy {
+                operation: Some(operation),
+                journal: PodJournal::default(),
+                turn: SaveTurn::default(),
+                abort: tokio::spawn(async {}).abort_handle(),
+                kill_at: None,
+            };
+            state.busy.insert(scope, busy);
+            assert_eq!(state.is_ready_to_plan(1), is_planned);
+            assert!(!state.may_begin(&Scope::Pod) && !state.may_begin(&Scope::Container("web".to_owned())));
+        }
     }
 
     #[test]
