@@ -359,9 +359,9 @@ impl OperationContext {
             PodEvent::normal("Killing", "FailedPostStartHook".to_owned()),
         );
         let seconds = u64::try_from(grace_seconds(order.pod.as_deref())).unwrap_or(0);
-        let grace = Duration::from_secs(seconds);
-        let stopped = self.or_kill(order, id, grace, runtime.stop_container(id, grace)).await;
-        stopped.map_err(of_runtime("KillContainerError"))?;
+        let (grace, began) = (Duration::from_secs(seconds), Instant::now());
+        let has_waited = self.run_stop_hook(order, id, name, grace).await;
+        self.signal(order, id, grace, has_waited.then_some(began)).await?;
         Err(failure("PostStartHookError", message))
     }
 
@@ -417,7 +417,6 @@ impl OperationContext {
         let target = order.targets.get(id).cloned().unwrap_or_default();
         let name = target.name.as_str();
         let began = Instant::now();
-        let left = || grace.saturating_sub(began.elapsed());
         let mut has_waited = false;
         if !target.is_ending {
             let message = match target.failed_probe {
@@ -426,27 +425,41 @@ impl OperationContext {
                 None => format!("Stopping container {name}"),
             };
             self.tell_of(order, name, PodEvent::normal("Killing", message));
-            let hook = hook(order, name, |lifecycle| lifecycle.pre_stop.as_ref());
-            if let Some((container, handler)) = hook.filter(|_| !grace.is_zero()) {
-                has_waited = true;
-                let address = self.address_of(order);
-                let ran = hooks::run(self.runtime.as_ref(), container, id, address, handler, grace).await;
-                if let Err(said) = ran {
-                    let message = format!("PreStopHook failed: {said}");
-                    self.tell_of(order, name, PodEvent::warning("FailedPreStopHook", message));
-                }
-            }
+            has_waited = self.run_stop_hook(order, id, name, grace).await;
         }
         if let Some(before) = before.filter(|_| !grace.is_zero()) {
             has_waited = true;
             // After the grace period, continue anyway.
-            let _ = tokio::time::timeout(left(), before.cancelled()).await;
+            let _ = tokio::time::timeout(grace.saturating_sub(began.elapsed()), before.cancelled()).await;
         }
-        let left = if has_waited {
-            left().max(limits::GRACE_AFTER_WAIT_MIN)
-        } else {
-            grace
+        self.signal(order, id, grace, has_waited.then_some(began)).await
+    }
+
+    /// Runs the preStop hook of a container, for at most `grace`. Returns true if there was one to wait for.
+    async fn run_stop_hook(&self, order: &Order, id: &str, name: &str, grace: Duration) -> bool {
+        let hook = hook(order, name, |lifecycle| lifecycle.pre_stop.as_ref());
+        let Some((container, handler)) = hook.filter(|_| !grace.is_zero()) else {
+            return false;
         };
+        let address = self.address_of(order);
+        if let Err(said) = hooks::run(self.runtime.as_ref(), container, id, address, handler, grace).await {
+            let message = format!("PreStopHook failed: {said}");
+            self.tell_of(order, name, PodEvent::warning("FailedPreStopHook", message));
+        }
+        true
+    }
+
+    /// Sends a container its stop signal, and kills it after the part of `grace` that a wait has left.
+    async fn signal(
+        &self,
+        order: &Order,
+        id: &str,
+        grace: Duration,
+        waiting_since: Option<Instant>,
+    ) -> Result<(), OrderFailure> {
+        let left = waiting_since.map_or(grace, |since| {
+            grace.saturating_sub(since.elapsed()).max(limits::GRACE_AFTER_WAIT_MIN)
+        });
         let stopped = self
             .or_kill(order, id, left, self.runtime.stop_container(id, left))
             .await;

@@ -33,6 +33,14 @@ pub(crate) fn may_run(container: &ContainerInfo) -> bool {
     }
 }
 
+/// Returns true if the object's image has changed since the run. The runtime may list the full name, so the object's
+/// names are compared.
+pub(crate) fn has_other_image(container: &Container, of_run: &str) -> bool {
+    !of_run.is_empty()
+        && !of_run.starts_with("sha256:")
+        && crate::image::normalise(&container.image).ok() != crate::image::normalise(of_run).ok()
+}
+
 /// Returns the time until which a running container is reported as waiting, if that has not come yet. `kubectl run -i` and `debug -i`
 /// attach to a running container and miss its earlier output, but print the log of one that has ended.
 pub(crate) fn hidden_until(container: &Container, info: &ContainerInfo, now: Now) -> Option<Tick> {

@@ -2,7 +2,7 @@
 //!
 //! The phase only moves forward (I4): Pending, Running, then Succeeded or Failed.
 
-use super::containers::{Run, delays_restart_of_all, exit_code_of_init, hidden_until, newest_run};
+use super::containers::{Run, delays_restart_of_all, exit_code_of_init, has_other_image, hidden_until, newest_run};
 use super::machine::is_sidecar;
 use super::resources::QosClass;
 use super::restart::can_restart_all;
@@ -217,6 +217,10 @@ impl Builder<'_> {
                 status.ready = is_ready && !is_lost && (!is_init || is_sidecar(container));
                 status.container_id = self.full_id(&info.id);
                 status.image_id.clone_from(&info.image_id);
+                // Tools that update an image in place wait for its name in the status.
+                if has_other_image(container, &info.image) {
+                    status.image.clone_from(&info.image);
+                }
                 status.state = Some(ContainerState {
                     running: Some(ContainerStateRunning {
                         started_at: optional_time(info.started_at),

@@ -1375,6 +1375,21 @@ fn a_changed_image_restarts_its_container_alone() {
 }
 
 #[test]
+fn a_status_names_the_image_that_runs() {
+    let mut world = World::new(mk_pod("Always", vec![mk_container("a")]));
+    world.settle();
+    let old = world.status().container_statuses[0].image.clone();
+    world.set_image("trireme.local/hello:2");
+    assert_eq!(world.step(), "stop a in 30 s");
+    assert_eq!(
+        world.observed.last_status.as_ref().unwrap().container_statuses[0].image,
+        old
+    );
+    world.settle();
+    assert_eq!(world.status().container_statuses[0].image, "trireme.local/hello:2");
+}
+
+#[test]
 fn a_container_runs_again_with_another_image_whatever_its_policy() {
     for policy in ["Never", "OnFailure"] {
         let mut world = World::new(mk_pod(policy, vec![mk_container("a")]));

@@ -214,6 +214,14 @@ async fn a_container_whose_first_hook_fails_is_ended() {
 }
 
 #[tokio::test]
+async fn the_last_hook_runs_after_a_failed_first_one() {
+    let bench = bench(command(&["exit", "3"]), command(&["exit", "4"]));
+    bench.start().await.unwrap_err();
+    let told = bench.context.events.reasons().split_off(3);
+    assert_eq!(told, ["FailedPostStartHook", "Killing", "FailedPreStopHook"]);
+}
+
+#[tokio::test]
 async fn a_hook_can_run_again_in_its_container() {
     let bench = bench(command(&["exit", "3"]), None);
     let sandbox = SandboxConfig::default();

@@ -3,7 +3,9 @@
 use super::{Machine, grace_seconds, is_sidecar};
 use crate::journal::ContainerEnd;
 use crate::limits::TERMINATION_GRACE_MAX_SECONDS;
-use crate::pod::containers::{Run, delays_restart_of_all, exit_code_of_init, hidden_until, newest_run, next_attempt};
+use crate::pod::containers::{
+    Run, delays_restart_of_all, exit_code_of_init, has_other_image, hidden_until, newest_run, next_attempt,
+};
 use crate::pod::restart::{AfterEnd, RestartPolicy, can_restart_all, next_start, restart_delay};
 use crate::pod::spec::{container_config, image_volumes, pull_policy, sandbox_config, spec_of};
 use crate::pod::status::Waiting;
@@ -22,14 +24,6 @@ pub(super) enum Step {
     Wait,
     /// Ended for good.
     Done { exit_code: i32 },
-}
-
-/// Returns true if the object's image has changed since the run. The runtime may list the full name, so the object's
-/// names are compared.
-fn has_other_image(container: &Container, of_run: &str) -> bool {
-    !of_run.is_empty()
-        && !of_run.starts_with("sha256:")
-        && crate::image::normalise(&container.image).ok() != crate::image::normalise(of_run).ok()
 }
 
 fn exit_code_of(pod: &Pod, container: &Container, end: &ContainerEnd) -> i32 {

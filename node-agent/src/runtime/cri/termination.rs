@@ -41,7 +41,7 @@ pub(super) fn make_file(message: &TerminationMessage) -> io::Result<()> {
 /// Returns the message of an ended container: the runtime's and the container's. An unreadable file counts as empty.
 pub(super) async fn message(annotations: &BTreeMap<String, String>, status: &cri::ContainerStatus) -> String {
     let mut said = match annotations.get(ANNOTATION_PATH) {
-        Some(path) => start_of(Path::new(path)).await.unwrap_or_default(),
+        Some(path) => end_of_file(Path::new(path)).await.unwrap_or_default(),
         None => String::new(),
     };
     if said.is_empty() && status.exit_code != 0 && annotations.contains_key(ANNOTATION_FROM_LOG) {
@@ -54,25 +54,23 @@ pub(super) async fn message(annotations: &BTreeMap<String, String>, status: &cri
     }
 }
 
-async fn start_of(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
+async fn end_of_file(path: &Path) -> io::Result<String> {
     let file = File::from_std(open_shared(path)?);
-    file.take(limits::TERMINATION_MESSAGE_MAX_BYTES)
-        .read_to_end(&mut bytes)
-        .await?;
+    let (bytes, _) = last_bytes(file, limits::TERMINATION_MESSAGE_MAX_BYTES).await?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-async fn end_of_log(path: &Path) -> io::Result<String> {
-    let mut file = File::open(path).await?;
-    let length = file.metadata().await?.len();
-    let start = length.saturating_sub(limits::TERMINATION_LOG_READ_BYTES);
+/// Reads at most `count` bytes at the end of a file. Also returns true if the file has more.
+async fn last_bytes(mut file: File, count: u64) -> io::Result<(Vec<u8>, bool)> {
+    let start = file.metadata().await?.len().saturating_sub(count);
     file.seek(SeekFrom::Start(start)).await?;
     let mut bytes = Vec::new();
-    file.take(limits::TERMINATION_LOG_READ_BYTES)
-        .read_to_end(&mut bytes)
-        .await?;
-    let is_cut = start > 0;
+    file.take(count).read_to_end(&mut bytes).await?;
+    Ok((bytes, start > 0))
+}
+
+async fn end_of_log(path: &Path) -> io::Result<String> {
+    let (bytes, is_cut) = last_bytes(File::open(path).await?, limits::TERMINATION_LOG_READ_BYTES).await?;
     // The first record may be incomplete.
     let whole = match bytes.iter().position(|byte| *byte == b'\n').filter(|_| is_cut) {
         Some(end) => &bytes[end + 1..],
@@ -116,8 +114,8 @@ mod tests {
         check(true, "", 0, "", "").await;
         check(true, "out of seats", 1, "killed", "killed: out of seats").await;
         check(false, "", 128, "no such file", "no such file").await;
-        let long = "x".repeat(5_000);
-        check(false, &long, 0, "", &long[..4_096]).await;
+        let long = "x".repeat(4_997) + "end";
+        check(false, &long, 0, "", &long[5_000 - 4_096..]).await;
     }
 
     #[tokio::test]
