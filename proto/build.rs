@@ -102,6 +102,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for message in json::SCHEMAS {
         builder = builder.extern_path(format!(".{message}"), "crate::JsonSchema");
     }
+    builder = builder.extern_path(".kubernetes.meta.v1.Quantity", "crate::scalars::Quantity");
     builder.compile_fds(descriptors.for_prost())?;
     // Lets the library include the peer package whether or not it has messages yet.
     let peer = out_dir.join("trireme.peer.v1.rs");

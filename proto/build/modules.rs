@@ -12,9 +12,14 @@ pub(crate) fn generate(packages: &BTreeMap<String, String>) -> String {
     for (package, doc) in packages {
         let (group, version) = group_and_version(package);
         let code = groups.entry(group).or_default();
+        let own = if group == "meta" {
+            "pub use crate::scalars::Quantity;"
+        } else {
+            ""
+        };
         let _ = writeln!(
             code,
-            "#[doc = {doc:?}] pub mod {version} {{ generated_objects!({package:?}); }}"
+            "#[doc = {doc:?}] pub mod {version} {{ {own} generated_objects!({package:?}); }}"
         );
     }
     groups

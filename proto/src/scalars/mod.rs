@@ -12,6 +12,7 @@ mod time;
 pub use duration::InvalidDuration;
 pub use int_or_string::{InvalidIntOrPercent, Rounding};
 pub use json_schema::JsonSchema;
+pub use quantity::Quantity;
 pub use time::InvalidTime;
 
 /// Implements serde's traits for a scalar with its [`crate::json::JsonValue`].

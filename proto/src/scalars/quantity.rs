@@ -1,14 +1,40 @@
-//! JSON form of quantities: a canonical string. [`crate::quantity`] parses it.
+//! Quantities in messages: a canonical string, also in JSON. [`crate::quantity`] parses it.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use serde::de::Visitor;
 use serde::{Deserializer, Serializer};
 
 use super::serde_by_json_value;
-use crate::api::meta::v1::Quantity;
 use crate::json::{Context, JsonValue};
 use crate::quantity::{Amount, InvalidQuantity};
+
+/// An amount of a resource, such as `500m`, `2` or `1Gi`; a string in JSON.
+///
+/// Quantities with the same amount are equal, as in Kubernetes. So a client that writes `1Gi` back as `1073741824` changes nothing.
+/// Only an unset one differs from `0`.
+#[derive(Clone, prost::Message)]
+pub struct Quantity {
+    /// The amount in its canonical form.
+    #[prost(string, tag = "1")]
+    pub string: String,
+}
+
+impl PartialEq for Quantity {
+    fn eq(&self, other: &Self) -> bool {
+        let is_set = !self.string.is_empty() && !other.string.is_empty();
+        self.string == other.string || (is_set && self.amount().is_ok_and(|amount| other.amount() == Ok(amount)))
+    }
+}
+
+impl Eq for Quantity {}
+
+impl Hash for Quantity {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.amount().ok().map(|amount| amount.value()).hash(state);
+    }
+}
 
 impl Quantity {
     /// Returns the amount. An empty string, as in an unset message, is zero.
@@ -91,5 +117,23 @@ impl Visitor<'_> for QuantityVisitor {
 
     fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Quantity, E> {
         Self::parse(text)
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn quantities_are_compared_by_their_amounts() {
+    let quantity = |text: &str| Quantity {
+        string: text.to_owned(),
+    };
+    for (one, other, are_equal) in [
+        ("1Gi", "1073741824", true),
+        ("1k", "1e3", true),
+        ("1Gi", "1G", false),
+        ("", "0", false),
+        ("much", "much", true),
+        ("much", "more", false),
+    ] {
+        assert_eq!(quantity(one) == quantity(other), are_equal, "{one} {other}");
     }
 }

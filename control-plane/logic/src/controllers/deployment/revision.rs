@@ -1,6 +1,6 @@
 //! Finds or creates the ReplicaSet of the current template, and numbers its revision.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use prost::Message;
 use trireme_proto::api::{
@@ -44,7 +44,10 @@ impl Plan<'_> {
             let template = spec.and_then(|spec| spec.template.as_ref());
             template.is_some_and(|template| comparable(template) == wanted)
         };
-        self.current = self.sets.iter().position(has_it).or_else(|| {
+        // Several can differ only in the form of a quantity. The latest revision has the pods.
+        let equal = self.sets.iter().enumerate().filter(|(_, plan)| has_it(plan));
+        let latest = equal.min_by_key(|(_, plan)| Reverse(plan.revision()));
+        self.current = latest.map(|(place, _)| place).or_else(|| {
             let hash = template_hash(&template, self.status().collision_count);
             let was_made_from_it =
                 |plan: &SetPlan<'_>| metadata_of(&plan.set).labels.get(POD_TEMPLATE_HASH) == Some(&hash);
