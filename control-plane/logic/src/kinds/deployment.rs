@@ -1,13 +1,14 @@
 //! Deployments: keep a number of pods running, and replace them step by step when the template changes.
 
 use trireme_proto::api::{
-    apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy, RollingUpdateDeployment},
+    apps::v1::{Deployment, DeploymentSpec, DeploymentStatus, DeploymentStrategy, RollingUpdateDeployment},
     meta::v1::Time,
 };
 
 use super::{
+    bump_generation,
     columns::{AGE, age, column},
-    spec_and_status,
+    first_generation,
     workload::{self, CONTAINERS, IMAGES, SELECTOR},
 };
 use crate::{
@@ -19,6 +20,9 @@ use crate::{
 
 /// Default for the pods that may be unavailable, or too many, during a rolling update.
 const DEFAULT_ROLLING_PERCENT: &str = "25%";
+
+/// Annotation in which the controller numbers the revisions of a Deployment and its ReplicaSets.
+pub(crate) const REVISION: &str = "deployment.kubernetes.io/revision";
 
 impl Kind for Deployment {
     const INFO: KindInfo = KindInfo {
@@ -66,7 +70,20 @@ impl Kind for Deployment {
         }
     }
 
-    spec_and_status!();
+    fn prepare_create(&mut self) {
+        first_generation(&mut self.metadata);
+        self.status = Some(DeploymentStatus::default());
+    }
+
+    fn prepare_update(&mut self, old: &Self) {
+        self.status.clone_from(&old.status);
+        let is_changed = self.spec != old.spec || users_annotations(self).ne(users_annotations(old));
+        bump_generation(&mut self.metadata, is_changed);
+    }
+
+    fn prepare_status_update(&mut self, old: &Self) {
+        self.spec.clone_from(&old.spec);
+    }
 
     fn validate(&self, errors: &mut FieldErrors) {
         let spec = self.spec.clone().unwrap_or_default();
@@ -150,6 +167,12 @@ impl Kind for Deployment {
     }
 }
 
+/// Returns the annotations that belong to a generation. The controller copies them to the current ReplicaSet.
+fn users_annotations(deployment: &Deployment) -> impl Iterator<Item = (&String, &String)> {
+    let annotations = metadata_of(deployment).annotations.iter();
+    annotations.filter(|(key, _)| *key != REVISION)
+}
+
 fn validate_spec(spec: &DeploymentSpec, errors: &mut FieldErrors) {
     workload::validate(
         spec.replicas,
@@ -205,4 +228,20 @@ fn validate_rolling_update(rolling: &RollingUpdateDeployment, errors: &mut Field
         }
         shares::at_most_all(unavailable, errors);
     });
+}
+
+#[cfg(test)]
+#[test]
+fn a_users_annotation_raises_the_generation() {
+    for (key, generation) in [("kubernetes.io/change-cause", 2), (REVISION, 1)] {
+        let mut old = Deployment::default();
+        old.prepare_create();
+        let mut new = old.clone();
+        new.metadata
+            .get_or_insert_default()
+            .annotations
+            .insert(key.to_owned(), "2".to_owned());
+        new.prepare_update(&old);
+        assert_eq!(metadata_of(&new).generation, generation, "{key}");
+    }
 }

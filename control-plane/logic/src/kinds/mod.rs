@@ -21,7 +21,7 @@ mod csi_storage_capacity;
 pub mod custom;
 pub(crate) mod custom_resource_definition;
 mod daemon_set;
-mod deployment;
+pub(crate) mod deployment;
 mod device_class;
 mod device_requests;
 mod endpoint_slice;

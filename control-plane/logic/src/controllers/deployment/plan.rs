@@ -20,12 +20,11 @@ use crate::{
         selectors, times,
     },
     kind::metadata_of,
+    kinds::deployment::REVISION,
     limits::{PLANNED_SETS_BYTES, ROLLOUT_RECHECK_SECONDS},
     world::World,
 };
 
-/// Annotation with the revision number, on ReplicaSets and on the Deployment.
-pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 /// Annotation with the earlier revision numbers of a ReplicaSet that became current again.
 pub(super) const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
 /// Annotation with the Deployment's size when the ReplicaSet was last scaled.

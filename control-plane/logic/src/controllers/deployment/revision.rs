@@ -9,12 +9,12 @@ use trireme_proto::api::{
     meta::v1::ObjectMeta,
 };
 
-use super::plan::{DESIRED_REPLICAS, MAX_REPLICAS, Plan, REVISION, REVISION_HISTORY, SetPlan};
+use super::plan::{DESIRED_REPLICAS, MAX_REPLICAS, Plan, REVISION_HISTORY, SetPlan};
 use crate::{
     controllers::names::{self, StableHash},
     facts::owners::{self, POD_TEMPLATE_HASH},
     kind::metadata_of,
-    kinds::template_with_defaults,
+    kinds::{deployment::REVISION, template_with_defaults},
     limits::{DNS_SUBDOMAIN_BYTES, REVISION_HISTORY_BYTES},
     object::ObjectKey,
 };
