@@ -545,13 +545,13 @@ pub(super) fn refuse_escalation(
     object: &dyn Object,
     old: Option<&dyn Object>,
 ) -> Result<(), ApiError> {
-    if permit.request_info().is_none() {
+    let Some(request) = permit.request_info() else {
         return Ok(());
-    }
+    };
     let identity = permit.identity();
     let Some(checked) = identity
         .authorizer()
-        .check_escalation(identity.user_info(), object, old)
+        .check_escalation(identity.user_info(), object, old, &request.key().name)
     else {
         let message = "too many requests: the checks of roles and bindings take too long; write fewer or smaller ones";
         return Err(ApiError::too_many_requests(message, crate::limits::GRANT_DEBT_MAX));

@@ -384,6 +384,7 @@ impl Authorizer {
         user: &UserInfo,
         object: &dyn Object,
         old: Option<&dyn Object>,
+        requested: &str,
     ) -> Option<Result<(), EscalationError>> {
         if object.info().group != rbac::GROUP || matches!(standing(user), Standing::Superuser) {
             return Some(Ok(()));
@@ -391,8 +392,8 @@ impl Authorizer {
         let namespace = &object.metadata().namespace;
         self.read(|index| {
             self.grants
-                .run(namespace, || check_escalation(index, user, object, old))
-                .or_else(|| rbac::is_cheaply_exempt(index, user, object, old).then_some(Ok(())))
+                .run(namespace, || check_escalation(index, user, object, old, requested))
+                .or_else(|| rbac::is_cheaply_exempt(index, user, object, old, requested).then_some(Ok(())))
         })
     }
 }
@@ -679,7 +680,7 @@ mod tests {
                     expected
                 );
                 assert_eq!(
-                    authorizer.check_escalation(&user, &role, None).is_some(),
+                    authorizer.check_escalation(&user, &role, None, "").is_some(),
                     expected.is_ok()
                 );
             }

@@ -34,7 +34,7 @@ pub enum EscalationError {
     },
 }
 
-/// Checks a new or changed role or binding. Objects of other kinds pass.
+/// Checks a new or changed role or binding. Objects of other kinds pass. `requested` is the name in the request's path; a POST has none.
 ///
 /// # Errors
 /// If the object grants permissions that the user does not have.
@@ -43,8 +43,9 @@ pub fn check_escalation(
     user: &UserInfo,
     object: &dyn Object,
     old: Option<&dyn Object>,
+    requested: &str,
 ) -> Result<(), EscalationError> {
-    if is_exempt(object, old, |access| index.decide(user, access).is_some()) {
+    if is_exempt(object, old, requested, |access| index.decide(user, access).is_some()) {
         return Ok(());
     }
     let namespace = &object.metadata().namespace;
@@ -70,18 +71,29 @@ pub fn check_escalation(
 }
 
 /// Returns true if a role or binding passes [`check_escalation`] for a reason that a cheap decision finds.
-pub fn is_cheaply_exempt(index: &RbacIndex, user: &UserInfo, object: &dyn Object, old: Option<&dyn Object>) -> bool {
-    is_exempt(object, old, |access| {
+pub fn is_cheaply_exempt(
+    index: &RbacIndex,
+    user: &UserInfo,
+    object: &dyn Object,
+    old: Option<&dyn Object>,
+    requested: &str,
+) -> bool {
+    is_exempt(object, old, requested, |access| {
         matches!(index.decide_cheaply(user, access), Ok(Some(_)))
     })
 }
 
 /// Returns true if the rules need no comparison with those of the writer.
-fn is_exempt(object: &dyn Object, old: Option<&dyn Object>, may: impl FnOnce(Access<'_>) -> bool) -> bool {
+fn is_exempt(
+    object: &dyn Object,
+    old: Option<&dyn Object>,
+    requested: &str,
+    may: impl FnOnce(Access<'_>) -> bool,
+) -> bool {
     let (meta, role) = (object.metadata(), bound_role(object));
     let (verb, resource, name) = match &role {
-        Some(role) => ("bind", resource_of(role), &role.name),
-        None => ("escalate", object.info().plural, &meta.name),
+        Some(role) => ("bind", resource_of(role), role.name.as_str()),
+        None => ("escalate", object.info().plural, requested),
     };
     let access = Access {
         verb,
@@ -305,7 +317,7 @@ mod tests {
             groups: vec!["staff".into()],
             ..UserInfo::default()
         };
-        check_escalation(&index(), &user, object, old)
+        check_escalation(&index(), &user, object, old, "")
     }
 
     fn role(namespace: &str, verbs: &[&str], resource: &str) -> Role {
@@ -328,6 +340,28 @@ mod tests {
         );
         assert!(check("bob", &role("shop", &["*"], "secrets"), None).is_ok());
         assert!(check("bob", &role("bank", &["*"], "secrets"), None).is_err());
+    }
+
+    #[test]
+    fn escalate_with_names_needs_the_name_in_the_request() {
+        let mut named = rule(&["escalate"], "roles");
+        named.resource_names = vec!["new".to_owned()];
+        let (mut world, mut index) = (World::new(), RbacIndex::default());
+        let objects: [Arc<dyn Object>; 2] = [
+            Arc::new(cluster_role("one", vec![named])),
+            Arc::new(binding("shop", "one", "eve")),
+        ];
+        for (revision, object) in (1..).zip(objects) {
+            index.apply(&world.apply(Mutation::Put(object), revision).expect("a change"));
+        }
+        let eve = UserInfo {
+            username: "eve".into(),
+            ..UserInfo::default()
+        };
+        for (requested, is_allowed) in [("new", true), ("", false)] {
+            let checked = check_escalation(&index, &eve, &role("shop", &["get"], "secrets"), None, requested);
+            assert_eq!(checked.is_ok(), is_allowed, "{requested:?}");
+        }
     }
 
     #[test]
