@@ -32,6 +32,17 @@ pub enum Validation {
     Ignore,
 }
 
+impl Validation {
+    /// Returns the warnings for remarks about a document's fields, or the reason of its refusal.
+    fn judge(self, remarks: Vec<String>) -> Result<Vec<String>, String> {
+        match self {
+            Self::Strict if !remarks.is_empty() => Err(format!("strict decoding error: {}", remarks.join(", "))),
+            Self::Strict | Self::Ignore => Ok(Vec::new()),
+            Self::Warn => Ok(remarks),
+        }
+    }
+}
+
 /// A decoded object of the requested kind. Its content is not validated yet.
 #[derive(Debug)]
 pub struct Decoded {
@@ -165,12 +176,23 @@ impl Decoded {
     }
 }
 
-/// Decodes the body of an update of the scale subresource.
+/// Decodes the body of an update of the scale subresource. Also returns the warnings about unknown fields.
 ///
 /// # Errors
 /// As [`Decoded::decode`].
-pub fn decode_scale(body: Bytes, encoding: Encoding) -> Result<Scale, ApiError> {
-    decode_message("Scale", body, encoding)
+pub fn decode_scale(
+    body: &Bytes,
+    encoding: Encoding,
+    validation: Validation,
+) -> Result<(Scale, Vec<String>), ApiError> {
+    let scale = decode_message("Scale", body.clone(), encoding)?;
+    if encoding == Encoding::Protobuf {
+        return Ok((scale, Vec::new()));
+    }
+    let decoded = trireme_proto::json::decode::<Scale>(body).map_err(|error| no_message("Scale", &error))?;
+    let unknown = decoded.unknown_fields.iter().take(limits::WARNINGS_MAX);
+    let warnings = validation.judge(unknown.map(|path| remark_of_unknown(path)).collect());
+    Ok((scale, warnings.map_err(|error| no_message("Scale", &error))?))
 }
 
 /// Decodes the body of a create of the binding subresource.
@@ -234,6 +256,13 @@ pub(crate) fn remarks_of_patch(patch: &Patch, validation: Validation) -> Vec<Str
     }
 }
 
+fn remark_of_unknown(path: &str) -> String {
+    format!(
+        "unknown field {:?}",
+        &path[..path.floor_char_boundary(FIELD_PATH_BYTES)]
+    )
+}
+
 fn remarks_of(twice: &[String]) -> Vec<String> {
     twice.iter().map(|path| format!("duplicate field {path:?}")).collect()
 }
@@ -260,10 +289,7 @@ fn read_json(
     validation: Validation,
 ) -> Result<Decoded, ApiError> {
     check_type(ops, body)?;
-    let mut note = |path: String| {
-        let path = &path[..path.floor_char_boundary(FIELD_PATH_BYTES)];
-        remarks.push(format!("unknown field {path:?}"));
-    };
+    let mut note = |path: String| remarks.push(remark_of_unknown(&path));
     let mut object = ops
         .from_json(body, &mut note)
         .map_err(|error| not_readable(ops.info(), &error))?;
@@ -273,14 +299,9 @@ fn read_json(
     remarks.truncate(limits::WARNINGS_MAX);
     remarks.sort_by_cached_key(|remark| place_of(remark, original));
     let mut decoded = Decoded::internal(object);
-    match validation {
-        Validation::Strict if !remarks.is_empty() => {
-            let error = format!("strict decoding error: {}", remarks.join(", "));
-            return Err(not_readable(ops.info(), &error));
-        }
-        Validation::Strict | Validation::Ignore => {}
-        Validation::Warn => decoded.warnings = remarks,
-    }
+    decoded.warnings = validation
+        .judge(remarks)
+        .map_err(|error| not_readable(ops.info(), &error))?;
     Ok(decoded)
 }
 
@@ -513,13 +534,13 @@ mod tests {
     fn options_have_a_limit_of_their_own() {
         let options = |length: usize| {
             let body = [b"{}".to_vec(), vec![b' '; length - 2]].concat();
-            decode_scale(body.into(), Encoding::Json)
+            decode_scale(&body.into(), Encoding::Json, Validation::Warn)
         };
         options(limits::OPTIONS_MAX_BYTES).expect("at the limit");
         let error = options(limits::OPTIONS_MAX_BYTES + 1).expect_err("over it");
         assert_eq!(error.reason(), Reason::RequestEntityTooLarge);
         let entries = [0x3a_u8, 0x00].repeat(limits::OPTIONS_MAX_BYTES);
-        assert!(decode_scale(entries.into(), Encoding::Protobuf).is_err());
+        assert!(decode_scale(&entries.into(), Encoding::Protobuf, Validation::Warn).is_err());
     }
 
     #[test]

@@ -266,9 +266,12 @@ pub(crate) async fn update(
     let write = async move {
         let (ops, key) = (info.ops(), info.key());
         if info.subresource() == Subresource::Scale {
-            let scale = decode_scale(sent.body, sent.encoding)?;
-            let changed = registry.update_scale(permit, ops, key, &scale, options.dry_run).await?;
-            return Ok((changed.into(), false));
+            let (scale, warnings) = decode_scale(&sent.body, sent.encoding, options.validation)?;
+            let outcome = registry
+                .update_scale(permit, ops, key, &scale, options.dry_run)
+                .await?
+                .into();
+            return Ok((Written { outcome, warnings }, false));
         }
         note_sent(permit, &sent.body, sent.encoding);
         let mut decoded = Decoded::decode(permit, sent.body, sent.encoding, options.validation)?;
@@ -297,18 +300,17 @@ pub(crate) async fn patch(
         let (ops, key, part) = (info.ops(), info.key(), info.subresource());
         let WriteOptions { dry_run, validation } = options;
         note_sent(permit, &patch, Encoding::Json);
-        if part == Subresource::Scale {
-            let changed = registry
-                .patch_scale(permit, ops, key, (patch_type, &patch), dry_run)
-                .await?;
-            return Ok(changed.into());
-        }
         let wanted = registry::PatchRequest {
             patch_type,
             patch,
             validation,
             dry_run,
         };
+        if part == Subresource::Scale {
+            let (changed, warnings) = registry.patch_scale(permit, ops, key, &wanted).await?;
+            let outcome = changed.into();
+            return Ok(Written { outcome, warnings });
+        }
         let (changed, warnings) = registry.patch(permit, ops, part, key, &wanted).await?;
         Written::with_warnings(registry, permit, changed, warnings).await
     };

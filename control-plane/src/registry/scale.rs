@@ -1,23 +1,29 @@
 //! The `scale` subresource: replica counts of all workload kinds in one format.
 
-use bytes::Bytes;
 use serde_json::Value;
 use trireme_logic::{
+    field_error::FieldErrors,
     kind::KindInfo,
     kinds::custom::{CustomKind, custom_kind},
     object::{KindOps, Object, ObjectKey},
-    patch::{self, PatchType},
+    patch,
+    validation::not_negative,
 };
-use trireme_proto::api::{
-    autoscaling::v1::{Scale, ScaleSpec, ScaleStatus},
-    meta::v1::{ObjectMeta, Time},
+use trireme_proto::{
+    api::{
+        autoscaling::v1::{Scale, ScaleSpec, ScaleStatus},
+        meta::v1::{ObjectMeta, Time},
+    },
+    v1::Encoding,
 };
 
-use super::{Changed, ReadFrom, Registry, Stored, change::Attempts};
+use super::{Changed, PatchRequest, ReadFrom, Registry, Stored, change::Attempts};
 use crate::{
     admission::{
         Decoded,
+        admit::place,
         change::{PreparedChange, prepare_change},
+        decode_scale,
     },
     auth::{Permit, Subresource, Verb},
     status::ApiError,
@@ -60,7 +66,7 @@ impl Registry {
         answer(changed)
     }
 
-    /// Patches the scale.
+    /// Patches the scale. Also returns the warnings about unknown fields.
     ///
     /// # Errors
     /// As [`patch`](Self::patch).
@@ -69,19 +75,19 @@ impl Registry {
         permit: &Permit,
         ops: &'static dyn KindOps,
         key: &ObjectKey,
-        (patch_type, patch): (PatchType, &Bytes),
-        dry_run: bool,
-    ) -> Result<(Scale, Stored), ApiError> {
+        request: &PatchRequest,
+    ) -> Result<((Scale, Stored), Vec<String>), ApiError> {
         permit.require(&[Verb::Patch], ops.info(), Subresource::Scale, key)?;
-        let attempts = Attempts::of_write(dry_run);
+        let (attempts, mut warnings) = (Attempts::of_write(request.dry_run), Vec::new());
         let changed = self
             .change(permit, ops, key, attempts, |current| {
                 let before = writable_scale_of(&**current.object()?)?;
-                let scale = patched(&before, patch_type, patch)?;
+                let (scale, unknown) = patched(&before, request)?;
+                warnings = unknown;
                 scaled(permit, current, &scale, self.environment.now())
             })
             .await?;
-        answer(changed)
+        Ok((answer(changed)?, warnings))
     }
 }
 
@@ -89,19 +95,18 @@ pub(super) fn answer(changed: Changed) -> Result<(Scale, Stored), ApiError> {
     Ok((scale_of(&**changed.stored.object()?)?, changed.stored))
 }
 
-fn patched(before: &Scale, patch_type: PatchType, patch: &[u8]) -> Result<Scale, ApiError> {
+fn patched(before: &Scale, request: &PatchRequest) -> Result<(Scale, Vec<String>), ApiError> {
     let broken = |error| ApiError::internal("the scale has no JSON").context(error);
     let had_replicas = before.spec.is_some();
     let before: Value = serde_json::to_value(before).map_err(broken)?;
-    let after =
-        patch::apply(None, patch_type, &before, patch).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let after = patch::apply(None, request.patch_type, &before, &request.patch)
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
     if !had_replicas && after.pointer("/spec/replicas").is_none() {
         return Err(ApiError::bad_request(
             "the object has no replicas yet; set spec.replicas",
         ));
     }
-    serde_json::from_value(after)
-        .map_err(|error| ApiError::bad_request(format!("the patched body is not a Scale: {error}")))
+    decode_scale(&after.to_string().into(), Encoding::Json, request.validation)
 }
 
 /// Converts a new scale to a change of the scaled object.
@@ -109,6 +114,7 @@ fn scaled(permit: &Permit, current: &Stored, scale: &Scale, now: Time) -> Result
     let old = current.object()?;
     let mut object = current.decode()?;
     if let Some(meta) = &scale.metadata {
+        place(permit.request_info(), old.info(), &mut meta.clone())?;
         // An empty version is no precondition.
         object
             .metadata_mut()
@@ -119,12 +125,15 @@ fn scaled(permit: &Permit, current: &Stored, scale: &Scale, now: Time) -> Result
         }
     }
     let replicas = scale.spec.as_ref().map_or(0, |spec| spec.replicas);
-    if replicas < 0 {
-        let why = format!(
-            "Scale \"{}\" is invalid: spec.replicas: Invalid value: {replicas}: must be greater than or equal to 0",
-            current.key().name
-        );
-        return Err(ApiError::bad_request(why));
+    let mut errors = FieldErrors::default();
+    errors.field("spec.replicas", |errors| not_negative(replicas.into(), errors));
+    if !errors.is_empty() {
+        let info = KindInfo {
+            group: "autoscaling",
+            kind: "Scale",
+            ..*old.info()
+        };
+        return Err(ApiError::invalid(&info, &current.key().name, &errors.into_errors()));
     }
     object.set_replicas(replicas);
     prepare_change(permit, &**old, Decoded::internal(object), Subresource::Scale, now)

@@ -78,9 +78,12 @@ async fn a_custom_object_without_replicas_can_be_scaled() {
     put(&harness, kind.info(), "a", pool.expect("an object").to_protobuf()).await;
     let (permit, key) = (system(), in_default("a"));
     for (patch, expected) in [("{}", None), (r#"{"spec":{"replicas":3}}"#, Some(3))] {
-        let patch = (trireme_logic::patch::PatchType::Merge, &bytes::Bytes::from(patch));
-        let scaled = harness.registry.patch_scale(&permit, kind, &key, patch, false).await;
-        let replicas = scaled.ok().and_then(|(scale, _)| scale.spec).map(|spec| spec.replicas);
+        let patch = updating::patch_request(trireme_logic::patch::PatchType::Merge, patch);
+        let scaled = harness.registry.patch_scale(&permit, kind, &key, &patch).await;
+        let replicas = scaled
+            .ok()
+            .and_then(|((scale, _), _)| scale.spec)
+            .map(|spec| spec.replicas);
         assert_eq!(replicas, expected);
     }
     assert_eq!(read(&harness, kind).await.expect("stored")["spec"]["size"], 3);

@@ -24,7 +24,7 @@ async fn update(harness: &Harness, object: impl Object) -> Result<Changed, ApiEr
         .await
 }
 
-fn patch_request(patch_type: PatchType, patch: &str) -> PatchRequest {
+pub(super) fn patch_request(patch_type: PatchType, patch: &str) -> PatchRequest {
     PatchRequest {
         patch_type,
         patch: Bytes::copy_from_slice(patch.as_bytes()),
@@ -311,21 +311,31 @@ async fn scale_reads_and_writes_replicas_alone() {
         spec: Some(ScaleSpec { replicas: -1 }),
         ..Scale::default()
     };
-    assert!(
-        harness
-            .registry
-            .update_scale(&permit, ops, &key, &negative, false)
-            .await
-            .is_err()
-    );
+    let refused = harness
+        .registry
+        .update_scale(&permit, ops, &key, &negative, false)
+        .await;
+    assert_eq!(reason(refused), Reason::Invalid);
 
     let permit = admin(Verb::Patch, "deployments/scale", "default", "web");
-    let text = Bytes::from_static(br#"{"spec":{"replicas":7}}"#);
-    let patched = harness
-        .registry
-        .patch_scale(&permit, ops, &key, (PatchType::Merge, &text), false)
-        .await;
-    assert_eq!(patched.expect("patched").0.spec.expect("present").replicas, 7);
+    let misspelt = r#"{"spec":{"replicas":7,"replica":8}}"#;
+    for (patch, validation, expected) in [
+        (misspelt, Validation::Warn, Ok((7, 1))),
+        (misspelt, Validation::Strict, Err(Reason::BadRequest)),
+        (
+            r#"{"metadata":{"name":"db"}}"#,
+            Validation::Warn,
+            Err(Reason::BadRequest),
+        ),
+    ] {
+        let request = PatchRequest {
+            validation,
+            ..patch_request(PatchType::Merge, patch)
+        };
+        let patched = harness.registry.patch_scale(&permit, ops, &key, &request).await;
+        let found = patched.map(|((scale, _), warnings)| (scale.spec.expect("present").replicas, warnings.len()));
+        assert_eq!(found.map_err(|error| error.reason()), expected, "{patch}");
+    }
 }
 
 #[tokio::test]
