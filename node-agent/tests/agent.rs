@@ -508,6 +508,33 @@ async fn a_claim_keeps_its_data_for_containers() {
     }
 }
 
+/// A user has removed the finalizer of a claim that is in use.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_volume_keeps_its_data_while_a_pod_runs() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = TestCluster::new().await;
+    let _server = cluster.serve().await;
+    let config = config(directory.path(), &cluster, RuntimeChoice::Process);
+    let agent = Agent::start(&config);
+    cluster.put_volume(AssignedKind::PersistentVolume, &local_volume(&config));
+    cluster.put_pod(&with_claim(pod("database", "Always", &[])));
+    reported(&cluster, "uid-database", is_ready).await;
+    cluster.put_volume(AssignedKind::RemovedVolume, &local_volume(&config));
+    // The agent gets the changes in order.
+    cluster.put_pod(&pod("later", "Always", &[]));
+    reported(&cluster, "uid-later", is_ready).await;
+    let volume = config.data_dir.join("volumes/pvc-1_default_data");
+    let was_kept = volume.exists();
+    cluster.remove_pod("uid-database");
+    eventually("the directory is removed", || async {
+        (!volume.exists()).then_some(())
+    })
+    .await;
+    agent.stop().await;
+    teardown(&config).await.unwrap();
+    assert!(was_kept);
+}
+
 /// Hides the network namespaces of the pods that run, as `ip netns add` does with those below `/run/netns`.
 fn hide_namespaces(config: &AgentConfig) {
     let run_directory = ContainerdConfig::default_run_directory(&config.data_dir);

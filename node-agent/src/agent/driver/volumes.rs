@@ -38,7 +38,8 @@ impl Driver {
                 .values()
                 .filter(|other| other.identity.namespace == *namespace);
             volume.is_some_and(|volume| {
-                is_for_one_pod(volume) && others.any(|other| is_up(other) && may_use(other, volume))
+                is_for_one_pod(volume)
+                    && others.any(|other| !other.is_assigned && is_up(other) && may_use(other, volume))
             })
         };
         let new = state.pod.as_deref().into_iter().filter(|_| !is_up(state));
@@ -60,7 +61,11 @@ impl Driver {
             return;
         }
         for (name, volume) in removed {
-            let is_used = || self.pods.values().any(|state| may_use(state, volume));
+            // A pod protects its claims, unless a user removes their finalizers. A later pod uses a new claim of that name.
+            let deleted = volume.metadata.as_ref().and_then(|meta| meta.deletion_timestamp);
+            let is_older = |state: &PodState| deleted.is_none_or(|deleted| state.created_at() <= deleted.seconds);
+            let holds = |state: &PodState| !state.is_assigned || (is_up(state) && is_older(state));
+            let is_used = || self.pods.values().any(|state| holds(state) && may_use(state, volume));
             if self.volume_removals.contains(name) || is_used() {
                 continue;
             }
@@ -82,8 +87,7 @@ fn is_up(state: &PodState) -> bool {
     sandboxes.any(|sandbox| sandbox.state == SandboxState::Ready) || state.observed.containers.iter().any(may_run)
 }
 
-/// Returns true for a pod without object whose containers may use the volume. A pod with an object protects its claims, so
-/// their volumes are not deleted.
+/// Returns true if the pod names the volume's claim. A pod without object may name any claim of its namespace.
 fn may_use(state: &PodState, volume: &PersistentVolume) -> bool {
     let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
     let (Some(pod), Some(claim)) = (&state.pod, claim) else {
@@ -94,7 +98,7 @@ fn may_use(state: &PodState, volume: &PersistentVolume) -> bool {
         .volumes
         .iter()
         .filter_map(|volume| persistent::claim_name(&state.identity.name, volume));
-    !state.is_assigned && state.identity.namespace == claim.namespace && claims.any(|name| name == claim.name)
+    state.identity.namespace == claim.namespace && claims.any(|name| name == claim.name)
 }
 
 /// Removes the directory, then reports it. Repeats both until they succeed.
