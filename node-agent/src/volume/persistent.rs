@@ -12,11 +12,14 @@ use crate::pod::env::ConfigProblem;
 use crate::runtime::PodIdentity;
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use trireme_proto::api::core::v1::{HostPathVolumeSource, PersistentVolume, PersistentVolumeSource, Pod, Volume};
 
 /// Annotation of a volume whose directory this agent makes and removes.
 const LOCAL_VOLUME_NODE: &str = "trireme.io/local-volume-node";
+/// Name of the entry in a volume's mark that says that a disk of its own was mounted there.
+const OWN_DISK: &str = "own-disk";
 
 /// Place of a persistent volume on the node.
 #[derive(Clone, Debug, PartialEq)]
@@ -189,7 +192,7 @@ fn mark_of(directory: &Path) -> PathBuf {
 /// Returns true if the volume has had its directory before.
 ///
 /// # Errors
-/// Fails if the volume has lost its directory. A database would otherwise start empty.
+/// Fails if the volume has lost its directory or its disk. A database would otherwise start empty.
 pub(crate) fn is_made(directory: &Path) -> io::Result<bool> {
     let is_made = mark_of(directory).exists();
     if is_made && !directory.try_exists()? {
@@ -198,21 +201,35 @@ pub(crate) fn is_made(directory: &Path) -> io::Result<bool> {
             directory.display()
         )));
     }
+    let disk_mark = mark_of(directory).join(OWN_DISK);
+    if disk_mark.exists() && !has_own_disk(directory)? && std::fs::read_dir(directory)?.next().is_none() {
+        return Err(io::Error::other(format!(
+            "the disk at {} is not mounted; mount it, or remove {} to start without data",
+            directory.display(),
+            disk_mark.display()
+        )));
+    }
     Ok(is_made)
+}
+
+fn has_own_disk(directory: &Path) -> io::Result<bool> {
+    Ok(directory.metadata()?.dev() != directory.parent().unwrap_or(directory).metadata()?.dev())
 }
 
 /// Makes the directory of a new volume. All users can write to it, until the pod sets another mode. Fails like [`is_made`].
 pub(super) fn make(directory: &Path) -> io::Result<()> {
-    if is_made(directory)? {
-        return Ok(());
-    }
     // Data that a pod has synced must not lose its directory with the machine's power.
-    if super::make_open_directory(directory)?
+    if !is_made(directory)?
+        && super::make_open_directory(directory)?
         && let Some(parent) = directory.parent()
     {
         File::open(parent)?.sync_all()?;
     }
-    std::fs::create_dir_all(mark_of(directory))
+    let mut mark = mark_of(directory);
+    if has_own_disk(directory)? {
+        mark.push(OWN_DISK);
+    }
+    std::fs::create_dir_all(mark)
 }
 
 /// Removes the directory of a deleted volume with all data. Deletes nothing below a mount.
@@ -440,6 +457,26 @@ mod tests {
         std::fs::remove_dir(&volume).unwrap();
         assert!(make(&volume).unwrap_err().to_string().contains("is missing"));
         remove(&layout, &own("/data/volumes/pvc-1")).unwrap();
+        make(&volume).unwrap();
+    }
+
+    #[test]
+    fn a_volume_does_not_start_without_its_disk() {
+        if !nix::unistd::geteuid().is_root() {
+            eprintln!("NOT TESTED: mounting needs root");
+            return;
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let volume = Layout::new(directory.path().to_owned()).volumes().join("pvc-1");
+        std::fs::create_dir_all(&volume).unwrap();
+        let (kind, flags) = (Some("tmpfs"), nix::mount::MsFlags::empty());
+        nix::mount::mount(kind, &volume, kind, flags, None::<&str>).unwrap();
+        let made = make(&volume);
+        crate::mounts::unmount(&volume).unwrap();
+        made.unwrap();
+        assert!(make(&volume).unwrap_err().to_string().contains("is not mounted"));
+        // An administrator has copied the data back.
+        std::fs::write(volume.join("table"), "rows").unwrap();
         make(&volume).unwrap();
     }
 }
