@@ -285,6 +285,10 @@ pub(crate) const STREAM_FRAMES_WAITING_MAX: usize = 4;
 pub(crate) const COMMANDS_PER_NAMESPACE_MAX_BYTES: usize = 32 * 1024 * 1024;
 /// Time for which a command waits at that limit.
 pub(crate) const COMMAND_ROOM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time between two checks whether a command without a user still runs.
+pub(crate) const ABANDONED_COMMAND_CHECK_PERIOD: Duration = Duration::from_secs(5);
+/// Maximum time by which the kernel's clock for files is behind.
+pub(crate) const FILE_TIME_LAG_MAX: Duration = Duration::from_millis(10);
 /// Timeout for a runtime to open a stream.
 pub(crate) const STREAM_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 

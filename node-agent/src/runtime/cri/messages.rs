@@ -475,6 +475,12 @@ pub(super) fn features(status: &cri::StatusResponse) -> RuntimeFeatures {
     }
 }
 
+/// Returns containerd's directory for the temporary files of pods, from a verbose status.
+pub(super) fn state_directory(status: &cri::StatusResponse) -> Option<std::path::PathBuf> {
+    let config: serde_json::Value = serde_json::from_str(status.info.get("config")?).ok()?;
+    config["stateDir"].as_str().map(Into::into)
+}
+
 /// Returns the driver of control groups in a verbose status. containerd describes its configuration as JSON. CRI-O does not,
 /// and uses systemd unless it is told otherwise.
 pub(super) fn group_driver(status: &cri::StatusResponse) -> GroupDriver {

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::net::unix::pipe;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataValue;
@@ -75,10 +75,11 @@ impl CriRuntime {
 
 impl PipedCommand {
     /// Starts the command. When the user has gone, its input ends and its output is no longer read, as with the streaming
-    /// server.
-    pub(super) fn start(self, streams: StandardStreams, ends: StreamEnds) -> StreamRun {
+    /// server. It keeps `room` until it has ended.
+    pub(super) fn start(self, streams: StandardStreams, ends: StreamEnds, room: OwnedSemaphorePermit) -> StreamRun {
         let (mut tasks, process) = (self.tasks.clone(), self.process.clone());
         detached(move |gone| async move {
+            let _room = room;
             let outcome = self.run(streams, ends, &gone).await;
             // This fails if the container is gone, and the record with it.
             let _ = call(OPERATION, tasks.delete_process(request(process))).await;

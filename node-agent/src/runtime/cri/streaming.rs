@@ -429,8 +429,9 @@ impl CriRuntime {
             } => {
                 let room = self.room_for_command(container_id).await?;
                 if let Some(command) = self.piped_command(container_id, words, streams).await? {
-                    return Ok(command_room::hold(command.start(*streams, ends), room));
+                    return Ok(command.start(*streams, ends, room));
                 }
+                let ended = self.end_of_commands(container_id);
                 let request = cri::ExecRequest {
                     container_id: container_id.clone(),
                     cmd: words.clone(),
@@ -441,7 +442,7 @@ impl CriRuntime {
                 };
                 let answer = call_within("running a command", limits::STREAM_OPEN_TIMEOUT, runtime.exec(request));
                 let run = command(&answer.await?.url, streams, ends, Idle::Expires).await?;
-                Ok(command_room::hold(run, room))
+                Ok(command_room::hold(run, room, ended))
             }
             StreamTo::Container { container_id, streams } => {
                 let version = self.version().await?;
