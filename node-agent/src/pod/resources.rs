@@ -57,7 +57,7 @@ impl QosClass {
                 let limit = positive(&requirements.limits, resource);
                 let request = positive(&requirements.requests, resource);
                 is_best_effort &= limit.is_none() && request.is_none();
-                is_guaranteed &= limit.is_some() && request.is_none_or(|request| Some(request) == limit);
+                is_guaranteed &= limit.is_some() && (request == limit || !requirements.requests.contains_key(resource));
             }
         }
         match (is_best_effort, is_guaranteed) {
@@ -132,22 +132,24 @@ fn total(spec: &PodSpec, of: impl Fn(&Container) -> Amounts) -> Amounts {
     running
 }
 
-/// Returns what a container requests. A limit without a request counts as the request.
-pub(crate) fn container_requests(container: &Container) -> Amounts {
-    let Some(requirements) = &container.resources else {
-        return Amounts::new();
-    };
+/// Returns the requests, and the limit of each resource without one. A request of 0 reserves nothing, whatever its limit.
+fn requested(requirements: &ResourceRequirements) -> Amounts {
     let mut requests = amounts(&requirements.limits);
+    requests.retain(|name, _| !requirements.requests.contains_key(name));
     requests.extend(amounts(&requirements.requests));
     requests
+}
+
+/// Returns what a container requests.
+pub(crate) fn container_requests(container: &Container) -> Amounts {
+    container.resources.as_ref().map(requested).unwrap_or_default()
 }
 
 /// Returns what a pod requests, with its overhead.
 pub(crate) fn requests(spec: &PodSpec) -> Amounts {
     let mut requests = total(spec, container_requests);
     if let Some(of_pod) = &spec.resources {
-        requests.extend(amounts(&of_pod.limits));
-        requests.extend(amounts(&of_pod.requests));
+        requests.extend(requested(of_pod));
     }
     add(&mut requests, &amounts(&spec.overhead));
     requests
@@ -283,6 +285,22 @@ mod tests {
             ..PodSpec::default()
         };
         assert_eq!(QosClass::of(&of_pod), QosClass::Guaranteed);
+    }
+
+    #[test]
+    fn a_request_of_zero_reserves_nothing() {
+        let limited = container(&[("cpu", "0"), ("memory", "0")], &[("cpu", "2"), ("memory", "2Gi")]);
+        for of_pod in [None, limited.resources.clone()] {
+            let spec = PodSpec {
+                containers: vec![limited.clone()],
+                resources: of_pod,
+                ..PodSpec::default()
+            };
+            assert_eq!(
+                (requests(&spec), QosClass::of(&spec)),
+                (Amounts::new(), QosClass::Burstable)
+            );
+        }
     }
 
     #[test]

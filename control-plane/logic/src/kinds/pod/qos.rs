@@ -25,7 +25,7 @@ pub fn qos_class(pod: &Pod) -> &'static str {
             let limit = given(&resources.limits, name);
             nothing &= request.is_none() && limit.is_none();
             // A missing request defaults to the limit.
-            guaranteed &= limit.is_some() && (request.is_none() || request == limit);
+            guaranteed &= limit.is_some() && (request == limit || !resources.requests.contains_key(name));
         }
     }
     match (nothing, guaranteed) {

@@ -75,6 +75,10 @@ fn quality_of_service() {
         (json!({}), "BestEffort"),
         (json!({"requests": {"cpu": "0"}}), "BestEffort"),
         (json!({"requests": {"cpu": "1"}}), "Burstable"),
+        (
+            json!({"requests": {"cpu": "0"}, "limits": {"cpu": "1", "memory": "1Gi"}}),
+            "Burstable",
+        ),
         (json!({"limits": {"cpu": "1"}}), "Burstable"),
         (json!({"limits": {"cpu": "1", "memory": "1Gi"}}), "Guaranteed"),
         (
