@@ -924,9 +924,14 @@ fn a_missing_reference_waits_and_says_so() {
         }),
         ..EnvFromSource::default()
     }];
-    let mut world = World::new(mk_pod("Always", vec![container]));
+    let later = Container {
+        image: "shop/later:1".to_owned(),
+        ..mk_container("b")
+    };
+    let mut world = World::new(mk_pod("Always", vec![container, later]));
     world.settle();
     let status = world.status();
+    assert!(status.container_statuses[1].ready);
     let waiting = status.container_statuses[0].state.clone().unwrap().waiting.unwrap();
     assert_eq!(waiting.reason, "CreateContainerConfigError");
     assert_eq!(waiting.message, "configmap \"settings\" not found");

@@ -248,6 +248,8 @@ impl Machine<'_> {
                 })
             }
             Err(problem) => {
+                // The later containers do not wait: one of them may provide what is missing.
+                self.is_start_pending &= !is_first;
                 let waiting = Waiting {
                     reason: "CreateContainerConfigError",
                     message: problem.to_string(),
