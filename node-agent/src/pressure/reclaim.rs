@@ -15,6 +15,10 @@ pub(crate) struct ReclaimWait {
     collections: usize,
     /// Uids of the pods whose removal has outlasted a wait. They delay no further eviction.
     overdue: BTreeSet<String>,
+    /// Images that the last collection had to keep for their containers.
+    used_images: BTreeSet<String>,
+    /// A collection has delayed the next eviction. Only one may, so that pods cannot put it off with changing images.
+    has_collected_again: bool,
 }
 
 impl ReclaimWait {
@@ -22,6 +26,20 @@ impl ReclaimWait {
     pub(crate) fn begin(&mut self, now: Tick, size_delay: Duration) {
         self.until = now.plus(limits::RECLAIM_WAIT);
         self.sized_at = now.plus(size_delay);
+    }
+
+    /// Notes the images that the first collection of a shortage must keep.
+    pub(crate) fn note_used_images(&mut self, used: BTreeSet<String>) {
+        (self.used_images, self.has_collected_again) = (used, false);
+    }
+
+    /// Returns true if images are to be collected before the next eviction, because some have lost their last container.
+    pub(crate) fn collects_again(&mut self, used: BTreeSet<String>) -> bool {
+        if self.has_collected_again || self.used_images.is_subset(&used) {
+            return false;
+        }
+        (self.used_images, self.has_collected_again) = (used, true);
+        true
     }
 
     /// Returns the time until the runtime's sizes of containers are newer than the shortage.
@@ -32,6 +50,7 @@ impl ReclaimWait {
     /// Starts the wait after an eviction. `freeing` has the uids of the ended pods that had files before it.
     pub(crate) fn note_eviction(&mut self, freeing: BTreeSet<String>, now: Tick) {
         self.overdue = freeing;
+        self.has_collected_again = false;
         self.until = now.plus(limits::RECLAIM_WAIT);
     }
 
@@ -89,5 +108,16 @@ mod tests {
         wait.note_eviction(hangs.clone(), end);
         assert!(wait.is_waiting(&uids(&["hangs", "evicted"]), end));
         assert!(!wait.is_waiting(&hangs, end));
+    }
+
+    #[test]
+    fn images_of_removed_containers_are_collected_once_before_each_eviction() {
+        let mut wait = ReclaimWait::default();
+        wait.note_used_images(uids(&["job", "web", "db"]));
+        assert!(!wait.collects_again(uids(&["job", "web", "db"])));
+        assert!(wait.collects_again(uids(&["web", "db"])));
+        assert!(!wait.collects_again(uids(&["db"])));
+        wait.note_eviction(uids(&[]), Tick::default());
+        assert!(wait.collects_again(uids(&["db"])));
     }
 }

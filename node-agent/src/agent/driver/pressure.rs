@@ -70,7 +70,7 @@ impl Relief {
             reclaim: ReclaimWait::default(),
             evicted: None,
             images: Arc::default(),
-            collect_images_at: Instant::now() + limits::IMAGE_COLLECTION_PERIOD,
+            collect_images_at: Instant::now(),
             image_directory: Arc::default(),
             measurer: Measurer::default(),
         }
@@ -155,6 +155,10 @@ impl Driver {
             .observe(&survey.supplies, &relief.policy.thresholds, now.tick);
         let conditions = relief.watch.conditions(now.tick);
         self.set_conditions(conditions, now);
+        // Without a list, all images would look unused.
+        if self.list_taken == 0 {
+            return;
+        }
         self.collect_images_if_due(&survey.supplies);
         match shortage {
             Some(shortage) if !has_evicted => self.relieve(&shortage, survey),
@@ -191,11 +195,18 @@ impl Driver {
                 self.relief.has_collected = true;
                 let size_delay = self.context.runtime.layer_size_delay();
                 self.relief.reclaim.begin(Now::read().tick, size_delay);
+                let used = self.used_images();
+                self.relief.reclaim.note_used_images(used);
                 self.collect_images(u64::MAX);
                 return;
             }
             // A pod can have ended during the survey.
             if !survey.is_complete || self.awaits_space() {
+                return;
+            }
+            let used = self.used_images();
+            if self.relief.reclaim.collects_again(used) {
+                self.collect_images(u64::MAX);
                 return;
             }
         } else if self.awaits_evicted() {
@@ -222,6 +233,12 @@ impl Driver {
         }
         self.relief.evicted = Some((pod.uid.clone(), Instant::now()));
         self.end_by_node(&pod.uid, EndedByNode::evicted(message, limits::EVICTION_GRACE_SECONDS));
+    }
+
+    /// Returns the images of all containers, also of ended ones.
+    fn used_images(&self) -> BTreeSet<String> {
+        let containers = self.pods.values().flat_map(|state| &state.observed.containers);
+        containers.map(|info| info.image_id.clone()).collect()
     }
 
     /// Returns the uids of the ended pods whose files are still to be removed.
@@ -383,7 +400,10 @@ async fn remove_images(
     book.update(&images, containers, now);
     let mut freed_bytes = 0_u64;
     for image in book.removable(&images, wanted_bytes, now) {
-        runtime.remove_image(&image.id).await?;
+        if let Err(error) = runtime.remove_image(&image.id).await {
+            tracing::warn!(image = ?image.names, error = error.one_line(), "cannot remove an unused image");
+            continue;
+        }
         tracing::info!(image = ?image.names, bytes = image.size_bytes, "removed an unused image");
         freed_bytes = freed_bytes.saturating_add(image.size_bytes);
     }
