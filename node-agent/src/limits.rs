@@ -123,8 +123,10 @@ pub(crate) const REPUBLISH_PERIOD: Duration = Duration::from_secs(60);
 pub(crate) const DEVICE_PLUGIN_GRACE: Duration = Duration::from_secs(300);
 /// Time after which the first event tells the progress of a pull. The next ones follow when the time has doubled.
 pub(crate) const PULL_PROGRESS_DELAY: Duration = Duration::from_secs(10);
-/// Timeout of an image pull.
-pub(crate) const IMAGE_PULL_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time without progress of the node's downloads after which a pull fails.
+pub(crate) const IMAGE_PULL_STALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// Timeout of an image pull that makes progress.
+pub(crate) const IMAGE_PULL_TIMEOUT: Duration = Duration::from_secs(4 * 3600);
 /// Timeout of a credential provider, as in Kubernetes.
 pub(crate) const CREDENTIAL_PROVIDER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of one attempt to mount an NFS export.

@@ -791,7 +791,10 @@ impl Runtime for CriRuntime {
             let present = self.image(image).await.ok().flatten();
             let mut images = self.images.clone();
             let pulled = images.pull_image(request);
-            let answer = call_within("pulling an image", limits::IMAGE_PULL_TIMEOUT, pulled).await?;
+            let answer = tokio::select! {
+                answer = call_within("pulling an image", limits::IMAGE_PULL_TIMEOUT, pulled) => answer?,
+                error = pulled::stall(|| self.downloads()) => return Err(error),
+            };
             pulled::check(images, self.socket.clone(), image, answer.image_ref.clone()).await?;
             // With the policy `Always`, most pulls unpack nothing.
             Ok::<_, RuntimeError>(present.is_none_or(|present| present.id != answer.image_ref))

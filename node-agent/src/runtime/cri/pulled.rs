@@ -1,4 +1,4 @@
-//! Removes pulled images whose configuration is too large, and keeps the others removable.
+//! Ends pulls that stall. Removes pulled images whose configuration is too large, and keeps the others removable.
 //!
 //! The runtime keeps each configuration in memory, outside the limits of pods. Its list of images contains their users, so a few long
 //! ones would break the list, and with it the removal of unused images.
@@ -6,7 +6,7 @@
 use super::super::{ImageDetails, RuntimeError, json_bytes};
 use super::{call, is_too_large, messages, run_tool};
 use crate::image::repository_of;
-use crate::limits::{IMAGE_CONFIGURATION_MAX_BYTES, IMAGE_USER_MAX_BYTES};
+use crate::limits::{IMAGE_CONFIGURATION_MAX_BYTES, IMAGE_PULL_STALL_TIMEOUT, IMAGE_USER_MAX_BYTES};
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use tonic::transport::Channel;
@@ -14,6 +14,23 @@ use trireme_proto::cri::v1 as cri;
 use trireme_proto::cri::v1::image_service_client::ImageServiceClient;
 
 const OPERATION: &str = "checking a pulled image";
+
+/// Returns when the sizes of the node's unfinished layers have not changed for [`IMAGE_PULL_STALL_TIMEOUT`].
+pub(super) async fn stall<F: Future<Output = Vec<u64>>>(downloads: impl Fn() -> F) -> RuntimeError {
+    let mut before = Vec::new();
+    loop {
+        tokio::time::sleep(IMAGE_PULL_STALL_TIMEOUT).await;
+        let mut sizes = downloads().await;
+        sizes.sort_unstable();
+        if sizes == before {
+            return RuntimeError::TimedOut {
+                operation: "pulling an image",
+                message: format!("no progress for {} s", IMAGE_PULL_STALL_TIMEOUT.as_secs()),
+            };
+        }
+        before = sizes;
+    }
+}
 
 /// Removes the image with this id and fails, if it is too large. Else makes sure that the pulled name has a digest. Goes on if the
 /// caller stops waiting.
@@ -123,5 +140,15 @@ mod tests {
         let info = r#"{"imageSpec":{"config":{"Env":["A=<"],"Cmd":["run"]},"history":[{"comment":"long"}]}}"#;
         status.info.insert("info".to_owned(), info.to_owned());
         assert_eq!(details(&status).words_bytes, json_bytes("A=<") + json_bytes("run"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pull_goes_on_while_its_layers_grow() {
+        for (grows_for, periods) in [(0, 1), (5, 6)] {
+            let start = tokio::time::Instant::now();
+            let elapsed = || start.elapsed().as_secs() / IMAGE_PULL_STALL_TIMEOUT.as_secs();
+            stall(|| std::future::ready(Vec::from_iter(0..elapsed().min(grows_for)))).await;
+            assert_eq!(elapsed(), periods);
+        }
     }
 }
