@@ -59,6 +59,9 @@ pub struct ServerIdentity {
     pub subject_alt_names: Vec<String>,
     /// True if this server created the cluster.
     pub founder: bool,
+    /// True once the replica exists. Without it, a founder would create its cluster again, and another server could vote twice (I1).
+    #[serde(default)]
+    pub has_replica: bool,
     /// Digest of the authority in the token with which this server joined. Its flags keep that token after a rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub joined_authority: Option<String>,
@@ -129,6 +132,19 @@ pub enum ServerDirectoryError {
         /// Configured name.
         wanted: String,
     },
+    /// The server has lost its replica.
+    #[error(
+        "{} is missing or empty, although server {name:?} has stored data there; mount its disk. If the data is lost, move the \
+         whole data directory aside, because it holds backups and their keys. Then run `trireme cluster replace {name}`, or \
+         `trireme cluster restore OLD/backups --pki-dir OLD/pki`",
+        store_dir.display()
+    )]
+    LostReplica {
+        /// The replica's directory.
+        store_dir: PathBuf,
+        /// Name of the server.
+        name: String,
+    },
     /// Another server runs in the directory.
     #[error("the data directory is in use: another server runs in {}; stop that one first", directory.display())]
     InUse {
@@ -185,6 +201,7 @@ impl ServerDirectory {
         if config.data_dir.join(IDENTITY_FILE).exists() {
             let mut server_dir = Self::open(&config.data_dir)?;
             server_dir.check(config)?;
+            server_dir.require_replica()?;
             server_dir.follow_flags(config, &Addresses::of(config, api_port), environment)?;
             // A crash or a full disk between the two files of a renewal leaves a key that does not fit the certificate.
             if let Err(error) = CertificateSource::new(&server_dir.certificate_pem, &server_dir.key_pem) {
@@ -310,6 +327,24 @@ impl ServerDirectory {
             certificate_pem: files::read_text(&pki.join(CERTIFICATE_FILE))?,
             key_pem: files::read_text(&pki.join(KEY_FILE))?,
         })
+    }
+
+    /// Records that the replica exists.
+    pub(super) fn note_replica(&mut self) -> Result<(), ServerDirectoryError> {
+        if std::mem::replace(&mut self.identity.has_replica, true) {
+            return Ok(());
+        }
+        self.save_identity()
+    }
+
+    /// Refuses a server whose replica is gone. The store reports a damaged one.
+    fn require_replica(&self) -> Result<(), ServerDirectoryError> {
+        let store_dir = self.store_dir();
+        if self.identity.has_replica && matches!(trireme_store::Identity::read(&store_dir), Ok(None)) {
+            let name = self.identity.name.clone();
+            return Err(ServerDirectoryError::LostReplica { store_dir, name });
+        }
+        Ok(())
     }
 
     /// Refuses a directory of another server or another cluster.
@@ -516,6 +551,7 @@ impl Addresses {
             peer_address: self.peer.clone(),
             subject_alt_names: config.subject_alt_names.clone(),
             founder,
+            has_replica: false,
             joined_authority: match &config.start {
                 Start::Join { token, .. } => Some(token.ca_digest.to_string()),
                 Start::ClusterInit | Start::Resume => None,

@@ -181,6 +181,7 @@ pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster, R
             peer_address: String::new(),
             subject_alt_names: Vec::new(),
             founder: false,
+            has_replica: true,
             joined_authority: None,
         };
         ServerDirectory::make(unfinished.clone(), identity, (authority, cluster_key), &environment)?;

@@ -199,7 +199,7 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     let api_listener = BoundListener::bind(config.listen).await?;
     drop(BoundListener::bind(config.peer_listen).await?);
     let etcd_listener = EtcdListen::bind(config.etcd_listen).await?;
-    let (server_dir, _lock) = ServerDirectory::take(&config, api_listener.address().port(), &environment).await?;
+    let (mut server_dir, _lock) = ServerDirectory::take(&config, api_listener.address().port(), &environment).await?;
 
     let certificates = CertificateSource::new(&server_dir.certificate_pem, &server_dir.key_pem)?;
     let authorities = Authorities::new(&server_dir.authority, server_dir.rotation.as_ref())?;
@@ -211,6 +211,10 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
         }
         Err(error) => return Err(error.into()),
     };
+    // A server with a full disk must start all the same.
+    if let Err(error) = server_dir.note_replica() {
+        tracing::warn!(%error, "cannot record that this server has a replica");
+    }
     let stop = shutdown.child_token();
     let mut tasks = JoinSet::new();
 

@@ -200,3 +200,16 @@ async fn a_server_restarts_with_its_token_of_a_former_authority() {
     let foreign = ServerDirectory::open_or_found(&with_token(b"foreign"), 6443, &environment).await;
     assert!(matches!(foreign, Err(ServerDirectoryError::OtherCluster { .. })));
 }
+
+#[tokio::test]
+async fn a_server_does_not_start_without_the_replica_that_it_had() {
+    let directory = tempfile::tempdir().expect("directory");
+    let ((_, environment), config) = (manual(), config(directory.path(), "host-1", &[]));
+    let open = || ServerDirectory::open_or_found(&config, 6443, &environment);
+    open().await.expect("founded");
+    let mut server_dir = open().await.expect("the first start may have ended before the store's");
+    server_dir.note_replica().expect("saved");
+    // The mount point of a missing disk.
+    std::fs::create_dir(server_dir.store_dir()).expect("made");
+    assert!(matches!(open().await, Err(ServerDirectoryError::LostReplica { .. })));
+}
