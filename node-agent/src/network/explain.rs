@@ -117,7 +117,9 @@ pub fn target_at(state: &NetworkState, node: &str, front: Front) -> Option<((Str
     let machine: BTreeSet<IpAddr> = own.filter_map(|text| text.parse().ok()).collect();
     let local = LocalNodes::find(&state.nodes, node, &machine);
     state.services.iter().find_map(|(name, service)| {
-        let found = fronts(service, &local).into_iter().find(|(known, _)| *known == front)?;
+        let found = fronts(service, &local)
+            .into_iter()
+            .find(|(known, target)| *known == front && !target.is_direct)?;
         Some((name.clone(), found.1))
     })
 }

@@ -677,3 +677,26 @@ fn the_address_of_a_load_balancer_does_not_lead_to_programs_of_the_node() {
         );
     }
 }
+
+#[test]
+fn source_ranges_hold_for_a_pod_in_the_hosts_network() {
+    let balanced = with(service([endpoint(NODE)]), |service| {
+        service.load_balancer_ips = vec![NODE.into()];
+        service.source_ranges = vec!["192.0.2.0/24".into()];
+    });
+    let mut state = state([balanced]);
+    state.nodes.get_mut("here").unwrap().host_ports = vec![PORT.into()];
+    let (plan, destination) = (plan(&state), SocketAddr::new(address(NODE), PORT));
+    let tables: Vec<_> = plan.tables().collect();
+    for (from, passes) in [("192.0.2.1", true), (OUTSIDE, false), ("10.77.0.2", true), (A, true)] {
+        let packet = Packet {
+            source: address(from),
+            destination,
+            protocol: Protocol::Tcp,
+            is_from_host: false,
+        };
+        let outcome = Machine::new([address(NODE)]).walk(&tables, packet);
+        let is_unchanged = matches!(outcome, Outcome::Passed { destination: to, .. } if to == destination);
+        assert_eq!((is_unchanged, outcome == Outcome::Dropped), (passes, !passes), "{from}");
+    }
+}

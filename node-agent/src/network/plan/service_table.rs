@@ -446,6 +446,19 @@ impl ServicePlan {
 fn elements(front: Front, target: &Target) -> Vec<(String, Bytes, Bytes)> {
     let mut elements = Vec::with_capacity(2 + target.endpoints.len());
     let mut put = |set: &str, key: Bytes| elements.push((set.to_owned(), key, Bytes::default()));
+    if !target.clients.is_empty() {
+        put("restricted", front.bytes());
+        let of_family = |range: &&AddressRange| range.first().is_ipv4() == front.address.is_ipv4();
+        for range in target.clients.iter().filter(of_family) {
+            let first = front.key().address(range.first()).build();
+            let last = front.key().address(range.last()).build();
+            put("clients", [first, last].concat().into());
+        }
+    }
+    if target.is_direct {
+        put("direct", front.bytes());
+        return elements;
+    }
     if target.is_external {
         put("external", front.bytes());
     }
@@ -456,15 +469,6 @@ fn elements(front: Front, target: &Target) -> Vec<(String, Bytes, Bytes)> {
     }
     if target.outside.is_some() && target.is_served {
         put("local-only", front.bytes());
-    }
-    if !target.clients.is_empty() {
-        put("restricted", front.bytes());
-        let of_family = |range: &&AddressRange| range.first().is_ipv4() == front.address.is_ipv4();
-        for range in target.clients.iter().filter(of_family) {
-            let first = front.key().address(range.first()).build();
-            let last = front.key().address(range.last()).build();
-            put("clients", [first, last].concat().into());
-        }
     }
     add_endpoints(&mut elements, front, target, Scope::Inside, &target.endpoints);
     if let Some(outside) = &target.outside {
@@ -538,7 +542,7 @@ impl FamilyTable {
             table.add_set(set, &[Field::Destination], &[], SetKind::Exact);
         }
         table.add_set("nodes", &[Field::Source], &[], SetKind::Exact);
-        for set in ["external", "refused", "dropped", "local-only", "restricted"] {
+        for set in ["external", "refused", "dropped", "local-only", "restricted", "direct"] {
             table.add_set(set, &FRONT, &[], SetKind::Exact);
         }
         table.add_set("clients", &front_and(Field::Source), &[], SetKind::Ranges);
@@ -609,7 +613,7 @@ impl FamilyTable {
             ("clients-prerouting", Hook::Prerouting),
             ("clients-output", Hook::Output),
         ] {
-            table.set_chain(name, base(filter, hook, PRIORITY_CLIENTS), client_rules());
+            table.set_chain(name, base(filter, hook, PRIORITY_CLIENTS), client_rules(&shape));
         }
         table.set_chain("services", None, endpoint_rules(&shape, Scope::Inside));
         table.set_chain("outside-services", None, endpoint_rules(&shape, Scope::Outside));
@@ -719,6 +723,14 @@ fn front_in(set: &str) -> Match {
     }
 }
 
+fn address_in(field: Field, set: &str) -> Match {
+    Match::In {
+        key: vec![field],
+        set: set.to_owned(),
+        is_negated: false,
+    }
+}
+
 const fn mark_masquerade() -> Action {
     Action::Mark {
         and: u32::MAX,
@@ -737,17 +749,22 @@ fn loopback_rules() -> Vec<Rule> {
 }
 
 /// Drops callers that the source ranges of a load balancer exclude.
-fn client_rules() -> Vec<Rule> {
+fn client_rules(shape: &Shape) -> Vec<Rule> {
     let is_stranger = Match::In {
         key: front_and(Field::Source),
         set: "clients".to_owned(),
         is_negated: true,
     };
-    vec![
-        // The node and its pods also open connections from the address and the ports of a load balancer.
-        Rule::new([Match::KnownConnection], Action::Return),
+    // The node and its pods also open connections from the address and the ports of a load balancer.
+    let mut rules = vec![Rule::new([Match::KnownConnection], Action::Return)];
+    let insiders = shape.pod_cidrs.iter().copied().map(from);
+    rules.extend(insiders.chain([address_in(Field::Source, "nodes")]).map(|insider| {
+        Rule::new([front_in("direct"), insider], Action::Return).comment("the front is also the service's endpoint")
+    }));
+    rules.push(
         Rule::new([front_in("restricted"), is_stranger], Action::Drop).comment("not in loadBalancerSourceRanges"),
-    ]
+    );
+    rules
 }
 
 /// Writes the chains that bring DNS queries to the agent. Returns the rules that keep answered queries from other nodes.
@@ -958,11 +975,7 @@ fn write_tunnel_chains(table: &mut Table, shape: &Shape) {
     table.set_chain("tunnel-input", Some(base), vec![rule]);
 
     // Masquerading can choose the tunnel's port. The kernel would then pass another node's tunnel packets to the caller, as replies.
-    let to_node = Match::In {
-        key: vec![Field::Destination],
-        set: "nodes".to_owned(),
-        is_negated: false,
-    };
+    let to_node = address_in(Field::Destination, "nodes");
     let rules = [Match::FromPod, Match::Redirected].map(|origin| {
         let matches = [
             Match::Protocol(Protocol::Udp),
@@ -994,11 +1007,7 @@ fn refuse_rules(shape: &Shape, hook: Hook) -> Vec<Rule> {
     }));
     rules.extend(refuse(&front_in("refused"), "no endpoint"));
     rules.push(Rule::new([front_in("dropped")], Action::Drop).comment("no endpoint on this node"));
-    let to_one_of = |set: &str| Match::In {
-        key: vec![Field::Destination],
-        set: set.to_owned(),
-        is_negated: false,
-    };
+    let to_one_of = |set| address_in(Field::Destination, set);
     rules.extend(refuse(&to_one_of("cluster-ips"), "not a port of this service"));
     // Programs of the machine listen at all its addresses. ICMP passes, since IPv6 finds neighbours by it.
     for (protocol, action) in [

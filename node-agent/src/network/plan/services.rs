@@ -63,6 +63,8 @@ pub struct Target {
     pub clients: Vec<AddressRange>,
     /// UDP only: every endpoint that serves. Flows to any other endpoint are ended.
     pub serving: Vec<SocketAddr>,
+    /// A pod in the host's network listens at the front itself. Only `clients` counts, and only for callers outside the cluster.
+    pub is_direct: bool,
 }
 
 /// The nodes that run on this machine, as services see them. There are several if a whole cluster runs on one machine.
@@ -319,8 +321,19 @@ fn fronts_of_port(
         // The kernel refuses ranges that overlap.
         let clients = range::outermost(range::parse_all(&service.source_ranges));
         let of_balancer = balanced.iter().filter(|address| address.is_ipv4() == is_ipv4);
-        let of_balancer = of_balancer.map(|address| front(*address, number)).filter(is_free);
-        fronts.extend(of_balancer.map(|front| (front, target(true, &clients))));
+        for front in of_balancer.map(|address| front(*address, number)) {
+            // The servers leave a node with a taken port in a load balancer only for a pod of the service's namespace.
+            let is_direct = !is_free(&front);
+            if !is_direct || !clients.is_empty() {
+                fronts.push((
+                    front,
+                    Target {
+                        is_direct,
+                        ..target(true, &clients)
+                    },
+                ));
+            }
+        }
         let external = of_family(&service.external_ips).into_iter();
         fronts.extend(external.map(|address| (front(address, number), target(true, &[]))));
         let internal = cluster_ips.into_iter();
