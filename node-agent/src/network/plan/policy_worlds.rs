@@ -426,6 +426,36 @@ fn a_host_port_takes_nothing_from_a_service() {
     assert_eq!(outcome, reached);
 }
 
+#[test]
+fn a_host_port_does_not_answer_at_an_announced_address() {
+    use super::cases::{BALANCER, NODE, PORT, plan, service};
+    use super::walk::{Machine, Outcome};
+    let mut unserved = service([]);
+    unserved.load_balancer_ips = vec![BALANCER.into()];
+    let mut announcing = state([unserved]);
+    announcing.nodes.get_mut("here").unwrap().announced_addresses = vec![BALANCER.into()];
+    let services = plan(&announcing);
+    for port in [PORT, PORT + 1] {
+        let mut pod = local_pod(A);
+        pod.ports[0].host_port = port;
+        let mut pods = PodPlan::new("node");
+        pods.update(
+            &state([]),
+            &all_changes(),
+            &Arc::new([("a".to_owned(), Arc::new(pod))].into()),
+        );
+        let tables: Vec<_> = pods.tables().chain(services.tables()).collect();
+        let packet = Packet {
+            source: address(OUTSIDE),
+            destination: SocketAddr::new(address(BALANCER), port),
+            protocol: Protocol::Tcp,
+            is_from_host: false,
+        };
+        let outcome = Machine::new([address(NODE), address(BALANCER)]).walk(&tables, packet);
+        assert_eq!(outcome, Outcome::Refused, "{port}");
+    }
+}
+
 /// The hashes of these two names begin with the same four bytes.
 #[test]
 fn a_policy_cannot_take_the_place_of_another_by_its_name() {

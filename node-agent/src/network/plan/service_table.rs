@@ -748,7 +748,7 @@ fn loopback_rules() -> Vec<Rule> {
     rules.into()
 }
 
-/// Drops callers that the source ranges of a load balancer exclude.
+/// Drops callers that the source ranges of a load balancer exclude. Refuses what no service takes at an announced address.
 fn client_rules(shape: &Shape) -> Vec<Rule> {
     let is_stranger = Match::In {
         key: front_and(Field::Source),
@@ -764,6 +764,29 @@ fn client_rules(shape: &Shape) -> Vec<Rule> {
     rules.push(
         Rule::new([front_in("restricted"), is_stranger], Action::Drop).comment("not in loadBalancerSourceRanges"),
     );
+    // Programs of the machine and host ports answer at all its addresses. ICMP passes, since IPv6 finds neighbours by it.
+    let is_other_port = Match::In {
+        key: FRONT.to_vec(),
+        set: "external".to_owned(),
+        is_negated: true,
+    };
+    for (protocol, action) in [
+        (Protocol::Tcp, Action::Reset),
+        (Protocol::Udp, Action::Reject),
+        (Protocol::Sctp, Action::Reject),
+    ] {
+        for (front, comment) in [
+            (is_other_port.clone(), "not a port of this load balancer"),
+            (front_in("refused"), "no endpoint"),
+        ] {
+            let matches = [
+                Match::Protocol(protocol),
+                address_in(Field::Destination, "announced"),
+                front,
+            ];
+            rules.push(Rule::new(matches, action.clone()).comment(comment));
+        }
+    }
     rules
 }
 
@@ -1007,17 +1030,10 @@ fn refuse_rules(shape: &Shape, hook: Hook) -> Vec<Rule> {
     }));
     rules.extend(refuse(&front_in("refused"), "no endpoint"));
     rules.push(Rule::new([front_in("dropped")], Action::Drop).comment("no endpoint on this node"));
-    let to_one_of = |set| address_in(Field::Destination, set);
-    rules.extend(refuse(&to_one_of("cluster-ips"), "not a port of this service"));
-    // Programs of the machine listen at all its addresses. ICMP passes, since IPv6 finds neighbours by it.
-    for (protocol, action) in [
-        (Protocol::Tcp, Action::Reset),
-        (Protocol::Udp, Action::Reject),
-        (Protocol::Sctp, Action::Reject),
-    ] {
-        let rule = Rule::new([Match::Protocol(protocol), to_one_of("announced")], action);
-        rules.push(rule.comment("not a port of this load balancer"));
-    }
+    rules.extend(refuse(
+        &address_in(Field::Destination, "cluster-ips"),
+        "not a port of this service",
+    ));
     let ranges = shape.closed_cidrs.iter();
     rules.extend(ranges.map(|range| Rule::new([to(*range, false)], Action::Drop).comment("no such service")));
     rules
