@@ -14,6 +14,10 @@ use trireme_proto::api::networking::v1::ServiceCidr;
 pub const NAMESPACE: &str = "kube-system";
 /// Name of the ConfigMap with the settings.
 pub const NAME: &str = "cluster-network";
+/// Name of the ConfigMap with the addresses for load balancers.
+pub(crate) const POOL_NAME: &str = "load-balancer-addresses";
+/// Key of those addresses.
+pub(crate) const POOL_KEY: &str = "addresses";
 
 /// Place of the DNS server's address in the service range. Kubernetes' installers use the tenth address by custom.
 const DNS_OFFSET: usize = 10;
@@ -253,6 +257,25 @@ fn refused(key: &'static str, value: &str, problem: &'static str) -> SettingErro
 fn join(ranges: &[IpNet]) -> String {
     let texts: Vec<String> = ranges.iter().map(ToString::to_string).collect();
     texts.join(",")
+}
+
+/// Reads the pool of load balancers: ranges such as `192.168.1.240-192.168.1.250` and `192.168.2.0/28`, with commas or white space
+/// between. The error is the first part that is no range.
+pub(crate) fn parse_pool(text: &str) -> Result<Vec<RangeInclusive<IpAddr>>, &str> {
+    let parts = text.split(',').flat_map(str::split_whitespace);
+    parts.map(|part| parse_pool_range(part).ok_or(part)).collect()
+}
+
+fn parse_pool_range(text: &str) -> Option<RangeInclusive<IpAddr>> {
+    if let Some((first, last)) = text.split_once('-') {
+        let (first, last): (IpAddr, IpAddr) = (first.parse().ok()?, last.parse().ok()?);
+        return (first <= last && first.is_ipv4() == last.is_ipv4()).then_some(first..=last);
+    }
+    if let Ok(range) = text.parse::<IpNet>() {
+        return Some(range.network()..=range.broadcast());
+    }
+    let address: IpAddr = text.parse().ok()?;
+    Some(address..=address)
 }
 
 #[cfg(test)]

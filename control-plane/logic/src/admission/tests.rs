@@ -153,6 +153,20 @@ fn namespaces_must_exist_and_not_be_ending() {
 }
 
 #[test]
+fn a_pool_must_be_readable() {
+    for (data, is_allowed) in [
+        (json!({"addresses": "10.0.0.1-10.0.0.9"}), true),
+        (json!({"addresses": "10.0.0.1 - 10.0.0.9"}), false),
+        (json!({"address": "10.0.0.1"}), false),
+    ] {
+        let map: ConfigMap = from_json(json!({"apiVersion": "v1", "kind": "ConfigMap", "data": data,
+            "metadata": {"namespace": "kube-system", "name": "load-balancer-addresses"}}));
+        assert_eq!(refusal(Operation::Update, &map).is_none(), is_allowed, "{data}");
+        assert_eq!(refusal(Operation::Delete, &map), None);
+    }
+}
+
+#[test]
 fn the_network_keeps_its_ranges() {
     let map = |data: Value| -> ConfigMap {
         from_json(json!({"apiVersion": "v1", "kind": "ConfigMap", "data": data,

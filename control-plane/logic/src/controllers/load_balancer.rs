@@ -29,12 +29,13 @@ use crate::{
     network::{
         claims::{Claim, claims_of},
         load_balancing::{
-            AddressPool, POOL_NAME, addresses_from_pool, age, concerned_by, granted_ports, is_local, is_ours,
-            is_usable, nodes_with_endpoints, usable_nodes,
+            AddressPool, addresses_from_pool, age, concerned_by, granted_ports, is_local, is_ours, is_usable,
+            nodes_with_endpoints, usable_nodes,
         },
         settings::NAMESPACE,
         shared_claims::holder_of,
     },
+    network_settings::POOL_NAME,
     node_registration::{host_ports, host_udp_ports},
     object::ObjectKey,
     validation::names,

@@ -9,7 +9,6 @@ use std::{
     ops::RangeInclusive,
 };
 
-use ipnet::IpNet;
 use trireme_proto::api::{
     core::v1::{ConfigMap, Node, Service},
     discovery::v1::EndpointSlice,
@@ -20,6 +19,7 @@ use crate::{
     facts::{endpoint_slices::SERVICE_NAME, owners, times},
     kind::metadata_of,
     limits::POOL_ADDRESSES_SEARCHED,
+    network_settings::{POOL_KEY, POOL_NAME, parse_pool},
     object::ObjectKey,
     world::{Change, World},
 };
@@ -28,10 +28,6 @@ use crate::{
 pub(crate) const CLASS: &str = "trireme.io/node-addresses";
 /// Label of nodes that take no part in load balancing.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-/// ConfigMap with the pool.
-pub(crate) const POOL_NAME: &str = "load-balancer-addresses";
-/// Key with the addresses.
-const POOL_KEY: &str = "addresses";
 
 /// Addresses for load balancers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,12 +41,8 @@ impl AddressPool {
         Self::parse(map.data.get(POOL_KEY)?)
     }
 
-    /// Reads ranges such as `192.168.1.240-192.168.1.250` and `192.168.2.0/28`, with commas or white space between.
-    #[must_use]
-    pub(crate) fn parse(text: &str) -> Option<Self> {
-        let parts = text.split([',', ' ', '\n']).filter(|part| !part.is_empty());
-        let ranges: Option<Vec<RangeInclusive<IpAddr>>> = parts.map(parse_range).collect();
-        ranges.filter(|ranges| !ranges.is_empty()).map(Self)
+    fn parse(text: &str) -> Option<Self> {
+        parse_pool(text).ok().filter(|ranges| !ranges.is_empty()).map(Self)
     }
 
     fn contains(&self, address: &IpAddr) -> bool {
@@ -67,18 +59,6 @@ impl AddressPool {
             })
             .take(POOL_ADDRESSES_SEARCHED)
     }
-}
-
-fn parse_range(text: &str) -> Option<RangeInclusive<IpAddr>> {
-    if let Some((first, last)) = text.split_once('-') {
-        let (first, last): (IpAddr, IpAddr) = (first.parse().ok()?, last.parse().ok()?);
-        return (first <= last && first.is_ipv4() == last.is_ipv4()).then_some(first..=last);
-    }
-    if let Ok(range) = text.parse::<IpNet>() {
-        return Some(range.network()..=range.broadcast());
-    }
-    let address: IpAddr = text.parse().ok()?;
-    Some(address..=address)
 }
 
 fn next_address(address: IpAddr) -> Option<IpAddr> {
@@ -309,6 +289,7 @@ mod tests {
                 "fd00::1-fd00::2, 10.0.0.255-10.0.1.0\n",
                 Some("10.0.0.255 10.0.1.0 fd00::1 fd00::2"),
             ),
+            ("10.0.0.1\t10.0.0.2\r\n", Some("10.0.0.1 10.0.0.2")),
             ("10.0.0.4/31", Some("10.0.0.4 10.0.0.5")),
             ("255.255.255.255", Some("255.255.255.255")),
             ("", None),

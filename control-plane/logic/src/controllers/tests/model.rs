@@ -30,7 +30,7 @@ use crate::{
     controllers::{names, rebalancing::MAY_MOVE},
     facts::{owners, pods},
     kind::{Kind, metadata_of},
-    network::{load_balancing::POOL_NAME, settings::NAMESPACE},
+    network_settings::{NAMESPACE, POOL_NAME},
     object::{Object, ObjectKey},
     storage::local_path,
     testing::{harness::Harness, mk_namespace},
