@@ -30,7 +30,7 @@ use crate::{
         claims::{Claim, claims_of},
         load_balancing::{
             AddressPool, addresses_from_pool, age, concerned_by, granted_ports, is_local, is_ours, is_usable,
-            nodes_with_endpoints, usable_nodes,
+            nodes_with_endpoints, usable_nodes, wish_of,
         },
         settings::NAMESPACE,
         shared_claims::holder_of,
@@ -189,7 +189,7 @@ impl Controller for LoadBalancerController {
 
 /// Returns an event if the service has not got its `loadBalancerIP` from the pool.
 fn unmet_wish(service: &Service, chosen: &[IpAddr]) -> Option<EventRecord> {
-    let wish: IpAddr = service.spec.as_ref()?.load_balancer_ip.parse().ok()?;
+    let wish = wish_of(service)?;
     (!chosen.contains(&wish)).then(|| {
         let message = format!(
             "the loadBalancerIP {wish} is taken, or not in the pool {NAMESPACE}/{POOL_NAME}; services cannot share an address, so \

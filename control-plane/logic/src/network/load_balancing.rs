@@ -97,7 +97,12 @@ pub(crate) fn addresses_from_pool(world: &World, service: &Service, pool: &Addre
     let is_unused = |address: &IpAddr| !of_nodes.contains(address) && others.iter().all(|(other, _)| other != address);
     let is_lost = |address: &IpAddr| others.contains(&(*address, true));
     let spec = service.spec.clone().unwrap_or_default();
-    let wish: Option<IpAddr> = spec.load_balancer_ip.parse().ok();
+    let wish = wish_of(service);
+    let wishes: BTreeSet<IpAddr> = world
+        .list::<Service>("")
+        .filter(|other| is_ours(other))
+        .filter_map(wish_of)
+        .collect();
     let families = match spec.ip_families.as_slice() {
         [] => vec!["IPv4".to_owned()],
         families => families.to_vec(),
@@ -105,10 +110,17 @@ pub(crate) fn addresses_from_pool(world: &World, service: &Service, pool: &Addre
     let choose = |family: &String| {
         let fits = |address: &IpAddr| family_of(address) == family && pool.contains(address);
         let wish = wish.filter(|address| fits(address) && is_unused(address));
+        let unused = || pool.addresses(family).filter(is_unused);
         let present = given_addresses(service).find(|address| fits(address) && !is_lost(address));
-        wish.or(present).or_else(|| pool.addresses(family).find(is_unused))
+        let unwished = || unused().find(|address| !wishes.contains(address));
+        wish.or(present).or_else(unwished).or_else(|| unused().next())
     };
     families.iter().filter_map(choose).collect()
+}
+
+/// Returns the address that a service asks for.
+pub(crate) fn wish_of(service: &Service) -> Option<IpAddr> {
+    service.spec.as_ref()?.load_balancer_ip.parse().ok()
 }
 
 /// The addresses that a service's load balancer has now.
@@ -132,7 +144,7 @@ pub(crate) fn granted_ports(service: &Service) -> BTreeSet<(u16, &str)> {
 }
 
 /// Returns the services with a load balancer that a change of another one's addresses concerns: those that still need an
-/// address, and those that chose the same one at the same time.
+/// address, those that ask for a freed one, and those that chose the same one at the same time.
 #[must_use]
 pub(crate) fn concerned_by(world: &World, old: Option<&Service>, new: Option<&Service>) -> BTreeSet<ObjectKey> {
     let addresses = |service: Option<&Service>| -> BTreeSet<IpAddr> {
@@ -146,7 +158,8 @@ pub(crate) fn concerned_by(world: &World, old: Option<&Service>, new: Option<&Se
     let is_concerned = |service: &&Service| {
         let families = service.spec.as_ref().map_or(0, |spec| spec.ip_families.len());
         let given = addresses(Some(*service));
-        is_ours(service) && (given.len() < families.max(1) || !given.is_disjoint(&after))
+        let is_freed = wish_of(service).is_some_and(|wish| before.contains(&wish));
+        is_ours(service) && (is_freed || given.len() < families.max(1) || !given.is_disjoint(&after))
     };
     let services = world.list::<Service>("").filter(is_concerned);
     services.map(owners::key_of).collect()
@@ -210,17 +223,21 @@ pub(crate) fn is_local(service: &Service) -> bool {
     is_ours(service) && spec.is_some_and(|spec| spec.external_traffic_policy == "Local")
 }
 
-/// Names of the nodes with a ready endpoint of a service.
+/// Names of the nodes with a ready endpoint of a service; without any, those with a terminating one that still serves.
 #[must_use]
 pub(crate) fn nodes_with_endpoints(world: &World, service: &Service) -> BTreeSet<String> {
     let meta = metadata_of(service);
     let own = world.with_labels::<EndpointSlice>(&meta.namespace, &[(SERVICE_NAME, &meta.name)]);
-    let endpoints = own.into_iter().flat_map(|slice| &slice.endpoints);
-    let ready = endpoints.filter(|endpoint| {
+    let (mut ready, mut serving) = (BTreeSet::new(), BTreeSet::new());
+    for endpoint in own.into_iter().flat_map(|slice| &slice.endpoints) {
         let conditions = endpoint.conditions.as_ref();
-        conditions.and_then(|conditions| conditions.ready) != Some(false)
-    });
-    ready.filter_map(|endpoint| endpoint.node_name.clone()).collect()
+        if conditions.and_then(|conditions| conditions.ready) != Some(false) {
+            ready.extend(endpoint.node_name.clone());
+        } else if conditions.and_then(|conditions| conditions.serving) == Some(true) {
+            serving.extend(endpoint.node_name.clone());
+        }
+    }
+    if ready.is_empty() { serving } else { ready }
 }
 
 /// Returns the nodes to which load balancers lead: those that are ready. If none is, they only cannot be heard, as after a
@@ -364,5 +381,38 @@ mod tests {
             before,
             "no node can be heard, so none is known to have failed"
         );
+    }
+
+    #[test]
+    fn a_freed_address_goes_to_the_service_that_asks_for_it() {
+        let mut world = World::new();
+        pool(&mut world, "10.0.0.1-10.0.0.3");
+        let mut wishing = service("wishing", 2, "10.0.0.2");
+        wishing["spec"]["loadBalancerIP"] = "10.0.0.1".into();
+        put::<Service>(&mut world, &wishing);
+        let [deleted, new] = [service("old", 1, "10.0.0.1"), service("new", 3, "")]
+            .map(|object| decode_value::<Service>(&object).expect("a service").value);
+        assert_eq!(
+            concerned_by(&world, Some(&deleted), None),
+            [ObjectKey::new("shop", "wishing")].into()
+        );
+        let chosen = addresses_from_pool(&world, &new, &AddressPool::of(&world).unwrap());
+        assert_eq!(chosen, [IpAddr::from([10, 0, 0, 3])]);
+    }
+
+    #[test]
+    fn an_address_stays_while_the_last_pod_drains() {
+        let mut world = World::new();
+        pool(&mut world, "10.0.0.1");
+        put::<Node>(&mut world, &json!({"metadata": {"name": "a"}}));
+        let mut local = service("web", 1, "10.0.0.1");
+        local["spec"]["externalTrafficPolicy"] = "Local".into();
+        put::<Service>(&mut world, &local);
+        for serving in [true, false] {
+            let slice = json!({"metadata": {"namespace": "shop", "name": "web-1", "labels": {SERVICE_NAME: "web"}},
+                "endpoints": [{"nodeName": "a", "conditions": {"ready": false, "serving": serving, "terminating": true}}]});
+            put::<EndpointSlice>(&mut world, &slice);
+            assert_eq!(announced_by(&world, "a").len(), usize::from(serving));
+        }
     }
 }
