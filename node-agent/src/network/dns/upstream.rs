@@ -1,7 +1,7 @@
 //! The host's name servers, which know all names that are not the cluster's.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use domain::base::iana::{Rcode, Rtype};
@@ -21,6 +21,8 @@ use crate::pod::dns::{HOST_FILE, UPSTREAM_FILE, name_servers};
 
 /// Port of DNS servers.
 const PORT: u16 = 53;
+/// Address of systemd-resolved.
+const STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
 
 /// Passes queries on. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -90,6 +92,10 @@ impl Upstream {
                 failure = Some(response);
                 continue;
             };
+            if is_from_hosts_file(server, &response) {
+                failure = Some(response);
+                continue;
+            }
             if is_udp && !header.tc() {
                 self.memory().answers.put(query, &response, Instant::now());
             }
@@ -150,6 +156,17 @@ impl Upstream {
         servers.sort_by_key(|server| memory.is_silent(server, now));
         servers
     }
+}
+
+/// Returns true if systemd-resolved answers with the host's loopback addresses. Debian's `/etc/hosts` has one for the node's own name,
+/// but in a pod it leads to that pod.
+fn is_from_hosts_file(server: SocketAddr, response: &[u8]) -> bool {
+    if server.ip() != STUB {
+        return false;
+    }
+    let records = Message::from_octets(response.to_vec()).map(|message| read_addresses(&message));
+    let is_loopback = |record: &Record| matches!(record, Record::Address(address) if address.is_loopback());
+    records.is_ok_and(|records| !records.is_empty() && records.iter().all(is_loopback))
 }
 
 /// Reads an address of a `resolv.conf`. One that holds for a single link comes with the name or the number of its interface.
@@ -324,4 +341,20 @@ async fn a_name_server_is_silent_only_if_it_fails_its_health_check() {
     drop(server);
     upstream.clone().check_health(address).await;
     assert!(upstream.memory().silent.contains_key(&address));
+}
+
+#[cfg(test)]
+#[test]
+fn the_loopback_address_of_the_nodes_name_is_recognised() {
+    let query = Message::from_octets(compose("node1.example", Rtype::A).unwrap()).unwrap();
+    for (server, address, expected) in [
+        (STUB, [127, 0, 1, 1], true),
+        (STUB, [192, 0, 2, 1], false),
+        (Ipv4Addr::new(192, 0, 2, 53), [127, 0, 1, 1], false),
+    ] {
+        let mut response = MessageBuilder::new_vec().start_answer(&query, Rcode::NOERROR).unwrap();
+        let name = Name::vec_from_str("node1.example").unwrap();
+        response.push((name, 0_u32, A::new(Ipv4Addr::from(address)))).unwrap();
+        assert_eq!(is_from_hosts_file((server, PORT).into(), &response.finish()), expected);
+    }
 }
