@@ -107,7 +107,7 @@ fn tolerated_until(claim: &ResourceClaim, taints: &BTreeMap<String, Vec<Taint>>,
         };
         let tolerated = tolerations::device_tolerations(&result.tolerations);
         for taint in taints {
-            let until = tolerations::seconds(&tolerated, taint).map(|seconds| match seconds {
+            let until = tolerations::seconds_on_device(&tolerated, taint).map(|seconds| match seconds {
                 // A driver's clock can be ahead.
                 ..=0 => now,
                 _ => times::plus_seconds(taint.time_added.unwrap_or(now), seconds),

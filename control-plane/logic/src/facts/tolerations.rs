@@ -28,13 +28,19 @@ pub(crate) fn any_tolerates(tolerations: &[Toleration], taint: &Taint) -> bool {
     tolerations.iter().any(|toleration| tolerates(toleration, taint))
 }
 
-/// Returns the seconds for which a `NoExecute` taint is tolerated, or `None` for no limit.
+/// Returns the seconds for which a node's `NoExecute` taint is tolerated, or `None` for no limit. The first matching toleration decides.
 pub(crate) fn seconds(tolerations: &[Toleration], taint: &Taint) -> Option<i64> {
-    if !any_tolerates(tolerations, taint) {
-        return Some(0);
-    }
+    let first = tolerations.iter().find(|toleration| tolerates(toleration, taint));
+    first.map_or(Some(0), |toleration| toleration.toleration_seconds)
+}
+
+/// Does the same for a device's taint. There, a toleration without a limit decides, or else the shortest.
+pub(crate) fn seconds_on_device(tolerations: &[Toleration], taint: &Taint) -> Option<i64> {
     let matching = tolerations.iter().filter(|toleration| tolerates(toleration, taint));
-    matching.filter_map(|toleration| toleration.toleration_seconds).min()
+    matching
+        .map(|toleration| toleration.toleration_seconds)
+        .min()
+        .unwrap_or(Some(0))
 }
 
 /// Converts a device's taint. The rules of nodes apply to it.

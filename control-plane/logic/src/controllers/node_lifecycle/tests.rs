@@ -464,8 +464,9 @@ fn tolerations_decide_how_long_a_pod_stays() {
         ("short", vec![toleration("maintenance", Some(5))]),
         (
             "shortest",
-            vec![toleration("maintenance", Some(5)), toleration("", Some(2))],
+            vec![toleration("", Some(2)), toleration("maintenance", Some(5))],
         ),
+        ("exempt", vec![toleration("maintenance", None), toleration("", Some(2))]),
         ("other", vec![toleration("else", None)]),
     ] {
         let mut pod = mk_pod("default", name);
@@ -491,13 +492,13 @@ fn tolerations_decide_how_long_a_pod_stays() {
             .collect()
     };
     harness.settle();
-    assert_eq!(names(&harness), ["for-ever", "short", "shortest"]);
+    assert_eq!(names(&harness), ["exempt", "for-ever", "short", "shortest"]);
     harness.pass_seconds(3);
-    assert_eq!(names(&harness), ["for-ever", "short"]);
+    assert_eq!(names(&harness), ["exempt", "for-ever", "short"]);
     harness.pass_seconds(3);
-    assert_eq!(names(&harness), ["for-ever"]);
+    assert_eq!(names(&harness), ["exempt", "for-ever"]);
     harness.pass_seconds(100);
-    assert_eq!(names(&harness), ["for-ever"]);
+    assert_eq!(names(&harness), ["exempt", "for-ever"]);
 }
 
 #[test]
