@@ -326,8 +326,8 @@ pub const MISSED_TIMES: usize = 100;
 pub const ROLLOUT_RECHECK_SECONDS: i64 = 10;
 /// An owner whose template names a node that ends its pods looks at the node again after this many seconds.
 pub const TAINTED_NODE_RECHECK_SECONDS: i64 = 30;
-/// A new pod stays for this many seconds on a node that does not exist, or whose taint it tolerates only for a moment. Its
-/// owner replaces it at once, so this is the pace of that loop.
+/// A new pod stays for this many seconds on a node that does not exist, or whose taint it tolerates only for a moment, and on a
+/// tainted device. Its owner replaces it at once, so this is the pace of that loop.
 pub const NEW_POD_STAY_SECONDS: i64 = 10;
 /// Maximum number of `PodScheduled` conditions written in one scheduling pass.
 pub const UNSCHEDULABLE_WRITES_PER_PASS: usize = 500;

@@ -12,7 +12,7 @@ use crate::{
     controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
     facts::{device_claims, owners, pods, times, tolerations},
     kind::metadata_of,
-    limits::WRITES_PER_RECONCILE,
+    limits::{NEW_POD_STAY_SECONDS, WRITES_PER_RECONCILE},
     object::ObjectKey,
     world::{Change, World, device_id},
 };
@@ -48,12 +48,17 @@ impl Controller for DeviceTaintEviction {
         }
         let mut leaving = BTreeMap::new();
         for claim in world.list::<ResourceClaim>("") {
-            match tolerated_until(claim, &taints, context.now) {
-                Some(end) if times::is_after(end, context.now) => {
-                    outcome.requeue_at = times::earlier(outcome.requeue_at, Some(end));
+            let Some(end) = tolerated_until(claim, &taints, context.now) else {
+                continue;
+            };
+            for pod in users_of(world, claim) {
+                // Its replacement can get the same device.
+                let created = metadata_of(pod).creation_timestamp;
+                let stay = created.and_then(|created| times::end_of(created, NEW_POD_STAY_SECONDS, context.now));
+                match times::later(Some(end), stay).filter(|end| times::is_after(*end, context.now)) {
+                    Some(end) => outcome.requeue_at = times::earlier(outcome.requeue_at, Some(end)),
+                    None => leaving.extend([(owners::key_of(pod), pod)]),
                 }
-                Some(_) => leaving.extend(users_of(world, claim).map(|pod| (owners::key_of(pod), pod))),
-                None => {}
             }
         }
         if leaving.len() > WRITES_PER_RECONCILE {
@@ -187,6 +192,13 @@ mod tests {
         put_slice(&mut world, 1, "NoExecute");
         assert_eq!(evicted(&world, 90), (vec!["at-once".into()], Some(130)));
         assert_eq!(evicted(&world, 130), (vec!["at-once".into(), "later".into()], None));
+        let metadata =
+            json!({"namespace": "shop", "name": "later", "uid": "later", "creationTimestamp": "1970-01-01T00:02:10Z"});
+        put::<Pod>(&mut world, &json!({"metadata": metadata}));
+        assert_eq!(
+            evicted(&world, 130),
+            (vec!["at-once".into()], Some(130 + NEW_POD_STAY_SECONDS))
+        );
         put_slice(&mut world, 2, "NoSchedule");
         assert_eq!(evicted(&world, 130), (Vec::new(), None));
     }
