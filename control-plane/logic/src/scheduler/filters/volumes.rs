@@ -292,11 +292,14 @@ fn reaches(node: &NodeState<'_>, volume: &PersistentVolume) -> bool {
 
 fn is_in_zone(labels: &BTreeMap<String, String>, volume: &PersistentVolume) -> bool {
     let of_volume = &metadata_of(volume).labels;
-    ZONE_LABELS.iter().all(|label| {
+    // An old volume has the former labels, which nodes no longer get.
+    let successors = ZONE_LABELS[..2].iter().cycle();
+    ZONE_LABELS.iter().zip(successors).all(|(label, successor)| {
         let allowed = of_volume.get(*label);
         allowed.is_none_or(|allowed| {
             labels
                 .get(*label)
+                .or_else(|| labels.get(*successor))
                 .is_some_and(|own| allowed.split("__").any(|zone| zone == own))
         })
     })
@@ -341,5 +344,16 @@ impl Filter for VolumeRestrictions {
         if class.volumes.users.iter().any(|user| !node.is_absent(user)) {
             reasons.push(FilterReason::ClaimInUse);
         }
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_volume_with_the_former_label_fits_its_zone() {
+    let mut volume = PersistentVolume::default();
+    volume.metadata.get_or_insert_default().labels = [(ZONE_LABELS[2].to_owned(), "a__b".to_owned())].into();
+    for (label, zone, fits) in [(0, "b", true), (0, "c", false), (1, "b", false), (2, "a", true)] {
+        let labels = [(ZONE_LABELS[label].to_owned(), zone.to_owned())].into();
+        assert_eq!(is_in_zone(&labels, &volume), fits, "{label} {zone}");
     }
 }
