@@ -296,7 +296,9 @@ impl<'a> Plan<'a> {
             let is_terminating = owners::is_terminating(pod);
             // An ordered set does not shrink while pods are unavailable, except by the first of these.
             let is_held = !self.is_available(pod) && !pods::is_finished(pod) && first_unavailable != Some(ordinal);
-            if !(is_terminating || self.is_ordered() && is_held) {
+            if is_terminating {
+                self.own_claims(pod, ordinal, true);
+            } else if !(self.is_ordered() && is_held) {
                 self.own_claims(pod, ordinal, true);
                 self.deleted.insert(ordinal, pod);
             }

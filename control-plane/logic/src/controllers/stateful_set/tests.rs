@@ -421,6 +421,26 @@ fn claims_go_with_surplus_pods_if_the_policy_says_so() {
 }
 
 #[test]
+fn the_claim_of_a_terminating_pod_goes_if_the_set_shrinks() {
+    let mut harness = with_claims(14, "Retain", "Delete");
+    harness.change::<Pod>("default", "web-1", |pod| {
+        pod.metadata
+            .as_mut()
+            .unwrap()
+            .finalizers
+            .push("example.com/hold".into());
+    });
+    harness.delete::<Pod>("default", "web-1", None);
+    harness.change::<StatefulSet>("default", "web", |set| set.spec.as_mut().unwrap().replicas = Some(1));
+    harness.settle();
+    harness.change::<Pod>("default", "web-1", |pod| {
+        pod.metadata.as_mut().unwrap().finalizers.clear();
+    });
+    run_pods(&mut harness);
+    assert_eq!(claims(&harness), ["data-web-0"]);
+}
+
+#[test]
 fn claims_get_the_existing_owners_of_their_template() {
     let harness = with_claims(13, "Delete", "Retain");
     let mut set = harness.get::<StatefulSet>("default", "web").clone();
