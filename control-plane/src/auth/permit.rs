@@ -129,7 +129,9 @@ impl Permit {
             namespace: "",
             ..access
         };
-        (!access.namespace.is_empty() && !self.identity.may(everywhere)).then_some(access.namespace)
+        let may_everywhere =
+            || self.identity.may(everywhere) && self.identity.passes_constraint(everywhere) == Ok(true);
+        (!access.namespace.is_empty() && !may_everywhere()).then_some(access.namespace)
     }
 
     /// Returns the priority level and flow. `limit` is that of a list, 0 for none.

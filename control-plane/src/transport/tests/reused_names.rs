@@ -69,6 +69,44 @@ async fn a_new_tenant_reads_no_secret_of_the_former_one() {
         }
     }
 
+    // `deputy` may list as `auditor` only in this namespace.
+    let rule = |verb: &str, group: &str, resource: &str| json!({"verbs": [verb], "apiGroups": [group], "resources": [resource]});
+    for (user, scope, rule) in [
+        ("auditor", "cluster", rule("list", "", "secrets")),
+        (
+            "deputy",
+            "cluster",
+            rule("impersonate:user-info", "authentication.k8s.io", "users"),
+        ),
+        (
+            "deputy",
+            "namespaces/bank/",
+            rule("impersonate-on:user-info:list", "", "secrets"),
+        ),
+    ] {
+        let kind = if scope == "cluster" { "ClusterRole" } else { "Role" };
+        let object = json!({"metadata": {"name": user}, "rules": [rule], "roleRef": {"kind": kind, "name": user},
+            "subjects": [{"kind": "User", "name": user}]});
+        for resource in ["roles", "rolebindings"] {
+            let line = format!("POST /apis/rbac.authorization.k8s.io/v1/{scope}{resource}");
+            assert_eq!(
+                Caller::certified(Profile::admin()).ask(&server, &line, &object).await.0,
+                201
+            );
+        }
+    }
+    let line =
+        format!("GET {BANK}/secrets?resourceVersion={former}&resourceVersionMatch=Exact Impersonate-User: auditor");
+    let permitted = async {
+        loop {
+            match Caller::person("deputy").ask(&server, &line, &json!({})).await.0 {
+                403 => {}
+                code => return code,
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(Duration::from_secs(20), permitted).await, Ok(410));
+
     for (profile, versions) in [(ann(), 1), (Profile::admin(), 3)] {
         let resource = ResourceRef {
             resource: "secrets".to_owned(),
