@@ -186,8 +186,8 @@ fn wanted_user(headers: &HeaderMap) -> Result<Option<Wanted>, ApiError> {
         return Ok(None);
     }
     let text = |value: &http::HeaderValue| {
-        let text = value.to_str().map(str::to_owned);
-        text.map_err(|_| ApiError::bad_request("the headers Impersonate-* must be printable text"))
+        let text = str::from_utf8(value.as_bytes()).map(str::to_owned);
+        text.map_err(|_| ApiError::bad_request("the headers Impersonate-* must be text in UTF-8"))
     };
     let all = |name: &str| -> Result<Vec<String>, ApiError> { headers.get_all(name).iter().map(text).collect() };
     let mut extra: BTreeMap<String, ExtraValue> = BTreeMap::new();
@@ -247,7 +247,7 @@ mod tests {
     fn headers(list: &[(&'static str, &str)]) -> HeaderMap {
         let mut headers = HeaderMap::new();
         for (name, value) in list {
-            headers.append(*name, value.parse().expect("a value"));
+            headers.append(*name, http::HeaderValue::from_bytes(value.as_bytes()).expect("a value"));
         }
         headers
     }
@@ -273,6 +273,11 @@ mod tests {
                     "system:serviceaccounts:shop",
                     "system:authenticated",
                 ],
+            ),
+            (
+                &[("impersonate-user", "Jörg"), ("impersonate-group", "Domänen")],
+                "Jörg",
+                &["Domänen", "system:authenticated"],
             ),
             (
                 &[("impersonate-user", "system:anonymous")],
