@@ -122,7 +122,9 @@ impl Registry {
     ) -> Result<Deleted, ApiError> {
         let now = self.environment.timestamp();
         let attempts = Attempts::of_deletion(options.dry_run);
-        let marks_first = permit.request_info().is_some() && !options.dry_run;
+        // A forced deletion stores nothing, so that it works with a full disk.
+        let marks_first =
+            permit.request_info().is_some() && !options.dry_run && options.grace_period_seconds != Some(0);
         let changed = self
             .change(permit, ops, key, attempts, |current| {
                 let before = &**current.object()?;

@@ -68,8 +68,8 @@ fn remedy(kind: AlarmKind, server: &str) -> String {
         }
         AlarmKind::Corrupt => format!("`trireme cluster replace {server}`"),
         AlarmKind::NoSpace => format!(
-            "give server {server} more room on its disk, or delete objects; writes go on by themselves once there is \
-             room"
+            "give server {server} more room on its disk, or delete objects without finalizers (pods with --force); writes go \
+             on by themselves once there is room"
         ),
     }
 }

@@ -116,6 +116,21 @@ async fn a_pod_on_no_node_needs_no_grace() {
 }
 
 #[tokio::test]
+async fn a_forced_deletion_of_a_waiting_pod_stores_nothing() {
+    let harness = Harness::new().await;
+    let (ops, permit) = (ops_of("", "pods"), admin(Verb::Delete, "pods", "default", "web"));
+    for (grace_period_seconds, writes) in [(None, 2), (Some(0), 1)] {
+        let created = harness.create(mk_pod("web")).await.expect("created");
+        let options = DeleteOptions {
+            grace_period_seconds,
+            ..DeleteOptions::default()
+        };
+        let deleted = harness.registry.delete(&permit, ops, created.key(), &options).await;
+        assert_eq!(deleted.expect("deleted").stored.revision() - created.revision(), writes);
+    }
+}
+
+#[tokio::test]
 async fn finalizers_hold_an_object_until_they_are_gone() {
     let harness = Harness::new().await;
     let mut settings = mk_config_map("settings");
