@@ -264,6 +264,9 @@ pub const FRONT_PROXY_VALIDITY: Duration = Duration::from_secs(24 * 3_600);
 /// Validity of the CA certificate: 20 years.
 pub const CA_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3_600);
 
+/// Further time by which the CA certificate is backdated. A new machine's clock is often in local time, up to 14 hours ahead.
+pub const CA_BACKDATING: Duration = Duration::from_secs(24 * 3_600);
+
 /// Time by which certificates are backdated, because clocks differ.
 pub const CLOCK_SKEW: Duration = Duration::from_secs(10 * 60);
 

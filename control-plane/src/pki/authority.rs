@@ -73,6 +73,7 @@ impl CertificateAuthority {
             KeyUsagePurpose::DigitalSignature,
         ];
         set_validity(&mut params, now, limits::CA_VALIDITY);
+        params.not_before -= limits::CA_BACKDATING;
         let certificate = params.self_signed(&key).map_err(PkiError::Generate)?;
         Self::from_pem(&certificate.pem(), &key.serialize_pem())
     }
@@ -457,7 +458,7 @@ mod tests {
         let day = |days: i64| Timestamp::from_second(now().as_second() + days * 86_400).expect("in range");
         let issued = authority.issue_with_key(&Profile::node("n"), [1; 16], day(365));
         let pem = issued.expect("issued").certificate_pem;
-        for (days, due) in [(-1, false), (1, true), (364, true), (365, false)] {
+        for (days, due) in [(-2, false), (-1, true), (1, true), (364, true), (365, false)] {
             let got = renewal_due(&pem, &authority, day(days)).expect("parsed");
             assert_eq!(got, due, "day {days}");
         }
