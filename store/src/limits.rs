@@ -255,9 +255,15 @@ pub const SPACE_ENOUGH_FACTOR: u64 = 2;
 /// Interval between checks of the free space.
 pub const SPACE_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// Increase of the revision when a cluster is restored or recovered. It exceeds the writes since the backup, so no
-/// revision stands for two states: a day at 100,000 writes per second.
+/// Increase of the revision when a cluster is restored or recovered with a clock that is behind. It exceeds the writes since the backup,
+/// so no revision stands for two states: a day at 100,000 writes per second.
 pub const FORCE_NEW_CLUSTER_REVISION_GAP: i64 = 10_000_000_000;
+/// A restored cluster's revision is this many for each second since [`RESTORED_REVISION_EPOCH`].
+pub const RESTORED_REVISIONS_PER_SECOND: i64 = 1_000_000;
+/// Start of the year 2026, as time since 1970.
+pub const RESTORED_REVISION_EPOCH: Duration = Duration::from_secs(1_767_225_600);
+/// Highest revision that the time gives a restored cluster. JavaScript's numbers are exact up to twice as much.
+pub const RESTORED_REVISION_MAX: i64 = 1 << 52;
 /// Size of a backup chunk in bytes.
 pub const BACKUP_CHUNK_BYTES: usize = 512 << 10;
 /// Maximum size of a backup header in bytes.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
@@ -385,7 +386,8 @@ async fn force_new_cluster(
     let position = position(at, &StoredMembership::new(Some(at), members));
     // The state changes first. After a crash behind this step the server is not a member, and a second call continues.
     let moved = engine.clone();
-    blocking(move || moved.move_to(position, limits::FORCE_NEW_CLUSTER_REVISION_GAP)).await?;
+    let gap = revision_gap(engine.revision(), SystemTime::now());
+    blocking(move || moved.move_to(position, gap)).await?;
     let write = io("write the log");
     log.purge(at).await.map_err(&write)?;
     log.save_vote(&Vote::new(at.leader_id.term, server_id))
@@ -418,6 +420,21 @@ async fn last_given_id(engine: &Arc<Engine>) -> Result<u64, ForceNewClusterError
     Ok(last.unwrap_or(0))
 }
 
+/// Returns the increase of the revision. The new revision follows from the time, so that a second restore from the same backup, or
+/// from an older one, gets beyond the revisions of the first.
+fn revision_gap(revision: Revision, now: SystemTime) -> Revision {
+    let elapsed = now.duration_since(SystemTime::UNIX_EPOCH + limits::RESTORED_REVISION_EPOCH);
+    let seconds = Revision::try_from(elapsed.unwrap_or_default().as_secs()).unwrap_or(Revision::MAX);
+    let of_time = seconds.saturating_mul(limits::RESTORED_REVISIONS_PER_SECOND);
+    let of_time = of_time.min(limits::RESTORED_REVISION_MAX);
+    // No cluster writes as fast as the time counts. Otherwise the clock is wrong.
+    if of_time > revision {
+        of_time - revision
+    } else {
+        limits::FORCE_NEW_CLUSTER_REVISION_GAP
+    }
+}
+
 async fn close(log: &LogStore, engine: Arc<Engine>) {
     let log = log.clone();
     blocking(move || {
@@ -433,4 +450,16 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
         Ok(done) => done,
         Err(error) => std::panic::resume_unwind(error.into_panic()),
     }
+}
+
+#[cfg(test)]
+#[test]
+fn a_later_restore_of_an_older_state_gets_higher_revisions() {
+    let at = |seconds| SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+    let restored = |revision, seconds| revision + revision_gap(revision, at(seconds));
+    let first = restored(900_000, 1_800_000_000);
+    assert!(restored(500_000, 1_800_000_060) > first + 60 * 100_000);
+    assert!(restored(first, 1_800_000_120) > restored(first, 1_800_000_060) + 60 * 100_000);
+    assert_eq!(restored(7, 0), 7 + limits::FORCE_NEW_CLUSTER_REVISION_GAP);
+    assert_eq!(restored(7, 200_000_000_000), limits::RESTORED_REVISION_MAX);
 }
