@@ -133,7 +133,8 @@ pub(crate) fn describe(installed: &[Installed], standing: Standing, contents: &C
             }
             (Daemon::Server, Standing::Only) => {
                 format!(
-                    "The server {name} is the only one of its cluster. ALL DATA OF THE CLUSTER is lost without a backup.\n"
+                    "The server {name} is the only one of its cluster. ALL DATA OF THE CLUSTER is lost without a backup.\n\
+                     Backups then open only with the recovery key. Save it first: trireme cluster recovery-key\n"
                 )
             }
             (Daemon::Server, Standing::OneOf(count)) => {

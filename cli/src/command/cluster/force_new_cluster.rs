@@ -94,7 +94,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> Result<()> {
         Some(_) | None => String::new(),
     };
     let agents = if keeps_authority {
-        "The certificates of agents and administrators stay valid."
+        "The certificates of agents and administrators stay valid, unless `rotate-ca` ran after these keys were saved."
     } else {
         "The certificate authority is new: agents join with tokens (`trireme token create`)."
     };
@@ -211,7 +211,10 @@ pub(super) fn explain(error: ForceNewClusterError) -> Error {
         ForceNewClusterError::Recovery(_) => (Exit::Invalid, "nothing was changed; use another backup, or --pki-dir"),
         ForceNewClusterError::NoRecoveryKey => (Exit::Usage, "leave out --recovery-key, or pass --pki-dir"),
         ForceNewClusterError::State(_) => (Exit::Local, "nothing was changed"),
-        ForceNewClusterError::NotEmpty { .. } => (Exit::Local, "choose another --data-dir, or delete what is in it"),
+        ForceNewClusterError::NotEmpty { .. } => (
+            Exit::Local,
+            "choose another --data-dir, or move this one aside; an old server's directory holds backups and their keys",
+        ),
         ForceNewClusterError::Directory(_) | ForceNewClusterError::Pki(_) | ForceNewClusterError::Io { .. } => {
             (Exit::Local, "")
         }
