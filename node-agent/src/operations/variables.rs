@@ -8,7 +8,7 @@ use crate::pod::env::{Budget, ConfigProblem, Context, StartVariables};
 use crate::pod::env_file::{self, EnvFiles};
 use crate::pod::resources::is_static;
 use crate::pod::service_env;
-use crate::pod::spec::{Words, debug_containers, spec_of};
+use crate::pod::spec::{Words, debug_containers, mount_path, spec_of};
 use crate::runtime::{ContainerConfig, json_bytes};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use std::fs::File;
@@ -100,7 +100,7 @@ fn apply(
     for mount in expressions.filter(|mount| !mount.sub_path_expr.is_empty()) {
         let sub_path = words.sub_path(mount)?;
         let mut mounts = config.mounts.iter_mut();
-        if let Some(seen) = mounts.find(|seen| seen.container_path == mount.mount_path) {
+        if let Some(seen) = mounts.find(|seen| seen.container_path == mount_path(mount)) {
             seen.sub_path = sub_path;
         }
     }

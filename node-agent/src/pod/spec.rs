@@ -281,6 +281,12 @@ pub(crate) fn container_config(
     })
 }
 
+/// Returns the absolute path of a mount in its container. With a relative one, the runtime would cover it with the image's volume.
+pub(crate) fn mount_path(mount: &VolumeMount) -> String {
+    let path = &mount.mount_path;
+    format!("/{}", path.strip_prefix('/').unwrap_or(path))
+}
+
 fn mounts(input: &Input<'_>, pod: &Pod, container: &Container) -> Result<Vec<Mount>, ConfigProblem> {
     let (spec, handler) = (spec_of(pod), runtime_handler(input, pod)?);
     let features = input.node.features.handlers.get(&handler).copied().unwrap_or_default();
@@ -295,7 +301,7 @@ fn mounts(input: &Input<'_>, pod: &Pod, container: &Container) -> Result<Vec<Mou
         };
         let wanted = Mount {
             volume: mount.name.clone(),
-            container_path: mount.mount_path.clone(),
+            container_path: mount_path(mount),
             host_path: volume_path(input, volume)?,
             sub_path,
             read_only: mount.read_only
@@ -385,7 +391,7 @@ fn termination_message(
     attempt: u32,
 ) -> Result<Option<TerminationMessage>, ConfigProblem> {
     let path = container.termination_message_path.as_str();
-    let is_taken = container.volume_mounts.iter().any(|mount| mount.mount_path == path);
+    let is_taken = container.volume_mounts.iter().any(|mount| mount_path(mount) == path);
     if path.is_empty() || is_taken || !input.node.isolates_files() {
         return Ok(None);
     }

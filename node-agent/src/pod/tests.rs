@@ -1591,6 +1591,29 @@ fn a_pod_can_have_users_of_its_own() {
 }
 
 #[test]
+fn a_relative_mount_path_begins_at_the_root() {
+    let mut container = mk_container("a");
+    container.volume_mounts = vec![VolumeMount {
+        name: "data".to_owned(),
+        mount_path: "var/lib/mysql".to_owned(),
+        ..VolumeMount::default()
+    }];
+    let mut pod = mk_pod("Always", vec![container]);
+    pod.spec.as_mut().unwrap().volumes = vec![Volume {
+        name: "data".to_owned(),
+        ..Volume::default()
+    }];
+    let mut world = World::new(pod);
+    for _ in 0..3 {
+        world.step();
+    }
+    let Some(Operation::RunContainer { container, .. }) = world.plan().operation else {
+        panic!("no start");
+    };
+    assert_eq!(container.mounts[0].container_path, "/var/lib/mysql");
+}
+
+#[test]
 fn mounts_are_read_only_all_the_way_down_if_the_runtime_can() {
     for (asked, is_supported, expected) in [
         (None, true, Ok(false)),
