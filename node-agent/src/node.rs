@@ -265,14 +265,14 @@ fn quantities(amounts: &Amounts) -> BTreeMap<String, Quantity> {
 
 fn labels(config: &AgentConfig) -> BTreeMap<String, String> {
     let mut labels = config.labels.clone();
-    labels.extend(machine_labels(config));
+    labels.insert("kubernetes.io/hostname".to_owned(), config.node_name.clone());
+    labels.extend(machine_labels());
     labels
 }
 
-/// Returns the labels that only the machine decides.
-pub(crate) fn machine_labels(config: &AgentConfig) -> BTreeMap<String, String> {
+/// Returns the labels that only the machine decides. An administrator can change that of the host name.
+pub(crate) fn machine_labels() -> BTreeMap<String, String> {
     [
-        ("kubernetes.io/hostname", config.node_name.as_str()),
         ("kubernetes.io/os", "linux"),
         ("kubernetes.io/arch", architecture()),
         ("beta.kubernetes.io/os", "linux"),

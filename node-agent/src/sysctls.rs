@@ -32,7 +32,7 @@ pub(crate) fn is_allowed(name: &str, further: &[String]) -> bool {
 }
 
 /// Converts a name whose first separator is a slash. In such a name, dots are part of a word, so both change places.
-fn with_dots(name: &str) -> String {
+pub(crate) fn with_dots(name: &str) -> String {
     if name.chars().find(|letter| matches!(letter, '.' | '/')) != Some('/') {
         return name.to_owned();
     }

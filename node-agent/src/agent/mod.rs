@@ -250,7 +250,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
         layout: layout.clone(),
         allocatable: shares.allocatable.clone(),
         groups: names.clone(),
-        labels: node::machine_labels(config),
+        labels: node::machine_labels(),
         features: runtime.features().await?,
         user_ids: user_ids(),
         unsafe_sysctls: config.unsafe_sysctls.clone(),

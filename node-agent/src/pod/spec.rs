@@ -12,6 +12,7 @@ use crate::runtime::{
     ContainerConfig, ContainerState, Device, Mount, PortMapping, Propagation, Resources, SandboxConfig, Security,
     SecurityProfile, TerminationMessage,
 };
+use crate::sysctls::with_dots;
 use crate::volume::nested::is_written_by_agent;
 use crate::volume::persistent::{self, Place};
 use prost::Message as _;
@@ -106,7 +107,7 @@ pub(crate) fn sandbox_config(input: &Input<'_>, pod: &Pod, attempt: u32) -> Sand
         },
         annotations: sandbox_annotations(pod),
         sysctls: sysctls
-            .map(|sysctl| (sysctl.name.clone(), sysctl.value.clone()))
+            .map(|sysctl| (with_dots(&sysctl.name), sysctl.value.clone()))
             .collect(),
         cgroup_parent: input
             .node

@@ -94,6 +94,12 @@ async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str
 /// Returns the path as Go sends it: without a fragment, and with spaces and other letters than ASCII escaped.
 fn path_of(http: &HttpGetAction) -> String {
     let given = http.path.split('#').next().unwrap_or_default();
+    // Kubernetes reads the path as a URL, and replaces its scheme and host.
+    let after_scheme = ["http:", "https:"].iter().find_map(|scheme| given.strip_prefix(scheme));
+    let given = match after_scheme.unwrap_or(given).strip_prefix("//") {
+        Some(rest) if !rest.starts_with('/') => &rest[rest.find(['/', '?']).unwrap_or(rest.len())..],
+        _ => given,
+    };
     let mut path = String::from('/');
     for byte in given.strip_prefix('/').unwrap_or(given).bytes() {
         if byte == b' ' || !byte.is_ascii() {
@@ -180,7 +186,13 @@ mod tests {
 
     #[test]
     fn a_path_is_sent_as_go_sends_it() {
-        for (path, expected) in [("", "/"), ("is well/ü?a=%20#b", "/is%20well/%C3%BC?a=%20")] {
+        for (path, expected) in [
+            ("", "/"),
+            ("http://localhost:8080/health", "/health"),
+            ("//health", "/"),
+            ("///a", "///a"),
+            ("is well/ü?a=%20#b", "/is%20well/%C3%BC?a=%20"),
+        ] {
             let http = HttpGetAction {
                 path: path.to_owned(),
                 ..HttpGetAction::default()
