@@ -21,6 +21,7 @@ use crate::network::state::SharedNetwork;
 use crate::paths::{Layout, blocking};
 use crate::plugins::Plugins;
 use crate::plugins::csi::MountOrder;
+use crate::pod::resources::is_static;
 use crate::pod::spec::spec_of;
 use crate::pod::{NodeFacts, Operation, References, dns, hosts};
 use crate::runtime::{PodIdentity, Runtime, RuntimeError, SandboxConfig};
@@ -254,10 +255,17 @@ impl OperationContext {
                 self.make_group(&order).await?;
                 let read = |path| std::fs::read_to_string(path).unwrap_or_default();
                 let (host, upstream) = (read(dns::HOST_FILE), read(dns::UPSTREAM_FILE));
-                let cluster = self.cluster_dns(&order.identity.namespace).await;
                 let wanted = std::mem::take(&mut config.dns);
-                config.dns = dns::resolve(wanted, config.host_network, (&host, &upstream), cluster.as_ref());
-                let made = self.run_sandbox(&order, *config).await;
+                // A sandbox keeps its name servers. Only a static pod must start without the cluster.
+                let is_static = order.pod.as_deref().is_some_and(is_static);
+                let made = match self.cluster_dns(&order.identity.namespace).await {
+                    Err(unknown) if wanted.prefers_cluster && !is_static => Err(unknown),
+                    cluster => {
+                        let cluster = cluster.unwrap_or_default();
+                        config.dns = dns::resolve(wanted, config.host_network, (&host, &upstream), cluster.as_ref());
+                        self.run_sandbox(&order, *config).await
+                    }
+                };
                 let doing = "Failed to create pod sandbox: ";
                 self.tell_failure(&order.identity, "FailedCreatePodSandBox", doing, made)
             }
@@ -412,24 +420,28 @@ impl OperationContext {
         outcome
     }
 
-    /// Waits for the first state of the cluster's network. It comes within moments of the first pods. An old server never sends one.
+    /// Waits for the first state of the cluster's network. It comes within moments of the first pods.
     async fn await_network(&self) {
         let _ = tokio::time::timeout(limits::NETWORK_STATE_TIMEOUT, self.network.reached(1)).await;
     }
 
     /// The cluster's name resolution; `None` if pods of this node have no network of their own.
-    async fn cluster_dns(&self, namespace: &str) -> Option<dns::ClusterDns> {
+    async fn cluster_dns(&self, namespace: &str) -> Result<Option<dns::ClusterDns>, OrderFailure> {
         if !self.has_pod_network() {
-            return None;
+            return Ok(None);
         }
         self.await_network().await;
         let state = self.network.read();
+        if !state.is_complete() {
+            let message = "the cluster's DNS settings have not arrived yet".to_owned();
+            return Err(failure("NetworkNotReady", message));
+        }
         let settings = &state.settings;
-        (!settings.dns_addresses.is_empty()).then(|| dns::ClusterDns {
+        Ok((!settings.dns_addresses.is_empty()).then(|| dns::ClusterDns {
             servers: settings.dns_addresses.clone(),
             domain: settings.cluster_domain.clone(),
             namespace: namespace.to_owned(),
-        })
+        }))
     }
 
     /// True if pods have a network of their own, in which the cluster's addresses are reached.
