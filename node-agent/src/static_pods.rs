@@ -200,13 +200,20 @@ impl MirrorChange {
 }
 
 /// Compares the static pods with the mirror pods of this node. Returns the uid of each static pod's mirror pod, and what must change.
-pub(crate) fn compare(pods: &PodsByUid, mirrors: &[&Pod]) -> (BTreeMap<String, String>, Vec<MirrorChange>) {
+/// `is_live` tells if a static pod has not finished. A mirror pod's phase cannot go back for it.
+pub(crate) fn compare(
+    pods: &PodsByUid,
+    mirrors: &[&Pod],
+    is_live: impl Fn(&str) -> bool,
+) -> (BTreeMap<String, String>, Vec<MirrorChange>) {
     let (mut shown, mut changes) = (BTreeMap::new(), Vec::new());
     for mirror in mirrors {
         let meta = mirror.metadata.clone().unwrap_or_default();
         let uid = annotation(mirror, MIRROR).unwrap_or_default();
         let is_of_pod = pods.get(uid).is_some_and(|pod| name(pod) == name(mirror));
-        if is_of_pod && meta.deletion_timestamp.is_none() {
+        let phase = mirror.status.as_ref().map_or("", |status| &status.phase);
+        let is_outlived = matches!(phase, "Succeeded" | "Failed") && is_live(uid);
+        if is_of_pod && meta.deletion_timestamp.is_none() && !is_outlived {
             shown.insert(uid.to_owned(), meta.uid);
         } else {
             changes.push(MirrorChange::Delete {
@@ -293,7 +300,7 @@ mod tests {
     fn every_static_pod_has_one_mirror_pod() {
         let (uid, pod) = as_static(read("proxy").unwrap(), "n1", Path::new("/a.yaml"), "now");
         let pods = PodsByUid::from([(uid.clone(), pod)]);
-        let (shown, changes) = compare(&pods, &[]);
+        let (shown, changes) = compare(&pods, &[], |_| true);
         assert!(shown.is_empty());
         let [MirrorChange::Create(mirror)] = changes.as_slice() else {
             panic!("{changes:?}");
@@ -301,7 +308,7 @@ mod tests {
         let mut mirror = mirror.as_ref().clone();
         mirror.metadata.as_mut().unwrap().uid = "m1".to_owned();
         assert!(is_mirror(&mirror));
-        let (shown, changes) = compare(&pods, &[&mirror]);
+        let (shown, changes) = compare(&pods, &[&mirror], |_| true);
         assert_eq!((shown, changes.len()), (BTreeMap::from([(uid, "m1".to_owned())]), 0));
         // A user deletes it, or the manifest has changed.
         let mut deleted = mirror.clone();
@@ -310,11 +317,11 @@ mod tests {
         let annotations = &mut outdated.metadata.as_mut().unwrap().annotations;
         annotations.insert(MIRROR.to_owned(), "old".to_owned());
         for mirror in [deleted, outdated] {
-            let (shown, changes) = compare(&pods, &[&mirror]);
+            let (shown, changes) = compare(&pods, &[&mirror], |_| true);
             assert!(shown.is_empty());
             assert!(matches!(&changes[..], [MirrorChange::Delete { uid, .. }] if uid == "m1"));
         }
-        let (_, changes) = compare(&PodsByUid::new(), &[&mirror]);
+        let (_, changes) = compare(&PodsByUid::new(), &[&mirror], |_| true);
         assert!(matches!(&changes[..], [MirrorChange::Delete { .. }]));
     }
 
@@ -325,5 +332,21 @@ mod tests {
         annotations.insert(SOURCE.to_owned(), "file".to_owned());
         assert!(crate::pod::resources::is_critical(&pod));
         assert!(!crate::pod::resources::is_critical(&of_cluster(&Arc::new(pod.clone()))));
+    }
+
+    #[test]
+    fn a_pod_that_starts_afresh_gets_a_new_mirror() {
+        let (uid, pod) = as_static(Pod::default(), "n1", Path::new("web.yaml"), "");
+        let mut mirror = pod.clone();
+        mirror
+            .metadata
+            .get_or_insert_default()
+            .annotations
+            .insert(MIRROR.to_owned(), uid.clone());
+        mirror.status.get_or_insert_default().phase = "Failed".to_owned();
+        let pods = PodsByUid::from([(uid, pod)]);
+        for is_live in [true, false] {
+            assert_eq!(compare(&pods, &[&mirror], |_| is_live).1.len(), usize::from(is_live));
+        }
     }
 }

@@ -541,6 +541,35 @@ async fn pods_end_with_an_agent_that_takes_them_along() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_static_pod_that_has_ended_with_the_machine_starts_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = TestCluster::new().await;
+    let _server = cluster.serve().await;
+    let mut config = config(directory.path(), &cluster, RuntimeChoice::Process);
+    config.shutdown_grace.total = Duration::from_secs(15);
+    config.ends_pods_on_stop = true;
+    let path = directory.path().join("web.yaml");
+    std::fs::write(&path, "").unwrap();
+    let read = |_: &str| Ok(pod("web", "Always", &[]));
+    config.static_pods = Some(trireme_node_agent::StaticPods { path, read });
+    let journal = || {
+        let file = std::fs::read_dir(config.data_dir.join("journal")).ok()?.next()?.ok()?;
+        serde_json::from_slice::<serde_json::Value>(&std::fs::read(file.path()).ok()?).ok()
+    };
+    for _ in 0..2 {
+        let agent = Agent::start(&config);
+        eventually("the pod runs", || async {
+            journal()
+                .filter(|journal| journal["finished"].is_null() && journal["containers"]["main"]["running"].is_object())
+        })
+        .await;
+        agent.stop().await;
+        assert_eq!(journal().unwrap()["finished"]["reason"], "Terminated");
+    }
+    teardown(&config).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_volume_shows_the_files_of_an_image_and_leaves_nothing() {
     on_containerd(|cluster, config| async move {
         let agent = Agent::start(&config);

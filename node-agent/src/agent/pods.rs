@@ -52,6 +52,8 @@ pub(in crate::agent) struct PodState {
     pub(in crate::agent) reported: Option<(PodStatus, bool)>,
     /// Uid of the mirror pod that shows this static pod.
     pub(in crate::agent) mirror: Option<String>,
+    /// This static pod is being removed. If its manifest is there, it then starts afresh.
+    pub(in crate::agent) is_retiring: bool,
     /// The object's containers with probes, by name. Each round of the event loop reads them, and they can be large.
     probed: BTreeMap<String, Arc<Container>>,
     /// Containers whose stop has started.

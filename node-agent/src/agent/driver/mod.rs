@@ -272,6 +272,8 @@ impl Driver {
                 .pods
                 .entry(uid)
                 .or_insert_with(|| PodState::new(journal.identity.clone()));
+            // A static pod that has ended with the machine starts again with it.
+            state.is_retiring = journal.is_static && journal.ended_by_node.is_some();
             state.saved_journal = Some(journal.clone());
             state.observed.journal = journal;
         }

@@ -31,7 +31,7 @@ impl Driver {
             Some(found) => self.take_manifests(found),
             None => {
                 let running = self.pods.values_mut().filter(|state| state.observed.journal.is_static);
-                running.for_each(|state| state.is_assigned = true);
+                running.for_each(|state| state.is_assigned = !state.is_retiring);
             }
         }
         self.tasks.spawn(follow(source, node, known, self.own_events.clone()));
@@ -49,7 +49,7 @@ impl Driver {
             .filter(|(uid, state)| state.observed.journal.is_static && !found.pods.contains_key(uid.as_str()));
         let mut uids = Vec::new();
         for (uid, state) in ended {
-            state.is_assigned = false;
+            (state.is_assigned, state.is_retiring) = (false, true);
             state.is_dirty = true;
             uids.push(uid.clone());
         }
@@ -67,8 +67,8 @@ impl Driver {
             return;
         }
         for (uid, pod) in &self.static_pods.manifests.pods {
-            let is_started = |state: &PodState| state.is_assigned && state.pod.is_some();
-            if self.pods.get(uid).is_some_and(is_started) {
+            let is_there = |state: &PodState| state.is_retiring || (state.is_assigned && state.pod.is_some());
+            if self.pods.get(uid).is_some_and(is_there) {
                 continue;
             }
             let identity = super::identity_of(pod);
@@ -86,7 +86,7 @@ impl Driver {
             state.take_object(pod.clone());
             state.is_assigned = true;
             state.is_dirty = true;
-            self.are_local_pods_stale = true;
+            (self.are_local_pods_stale, self.static_pods.is_stale) = (true, true);
         }
     }
 
@@ -102,7 +102,11 @@ impl Driver {
             .map(|pod| &**pod)
             .filter(|pod| static_pods::is_mirror(pod));
         let mirrors: Vec<&Pod> = mirrors.collect();
-        let (shown, changes) = static_pods::compare(&self.static_pods.manifests.pods, &mirrors);
+        let is_live = |uid: &str| {
+            let state = self.pods.get(uid);
+            state.is_some_and(|state| state.is_assigned && state.observed.journal.finished.is_none())
+        };
+        let (shown, changes) = static_pods::compare(&self.static_pods.manifests.pods, &mirrors, is_live);
         for (uid, state) in &mut self.pods {
             let mirror = shown.get(uid);
             if state.observed.journal.is_static && state.mirror.as_ref() != mirror {
