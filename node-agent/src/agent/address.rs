@@ -6,7 +6,7 @@ use crate::network::machine;
 use crate::{limits, node};
 use std::net::{IpAddr, TcpStream, ToSocketAddrs as _};
 
-/// Returns the address that replaces `current`. Never returns while the machine has `current`, unless that is loopback.
+/// Returns the address that replaces `current`. Never returns while the machine has `current`, if a server was reached from there.
 pub(super) async fn changed(current: IpAddr, servers: Vec<String>) -> IpAddr {
     let mut watch = AddressWatch::new(current);
     loop {
@@ -21,10 +21,13 @@ pub(super) async fn changed(current: IpAddr, servers: Vec<String>) -> IpAddr {
         let servers = servers.clone();
         let find = move || {
             let found = node::own_address(&servers);
-            (can_replace(current, found) && reaches_server(found, &servers)).then_some(found)
+            let is_useful = (found == current && !current.is_loopback()) || can_replace(current, found);
+            (is_useful && reaches_server(found, &servers)).then_some(found)
         };
-        if let Ok(Some(found)) = tokio::task::spawn_blocking(find).await {
-            return found;
+        match tokio::task::spawn_blocking(find).await {
+            Ok(Some(found)) if found == current => watch.is_confirmed = true,
+            Ok(Some(found)) => return found,
+            Ok(None) | Err(_) => {}
         }
     }
 }
@@ -35,18 +38,24 @@ struct AddressWatch {
     current: IpAddr,
     /// Number of consecutive checks in which the machine did not have the address.
     misses: u32,
+    /// A server has accepted a connection from the address. An agent that starts before its VPN takes that of the default route.
+    is_confirmed: bool,
 }
 
 impl AddressWatch {
     fn new(current: IpAddr) -> Self {
-        Self { current, misses: 0 }
+        Self {
+            current,
+            misses: 0,
+            is_confirmed: false,
+        }
     }
 
     /// Takes the result of one check. Returns true if the agent should look for another address.
     fn observe(&mut self, is_assigned: bool) -> bool {
         self.misses = if is_assigned { 0 } else { self.misses.saturating_add(1) };
         // An agent that starts without a route to the servers takes loopback.
-        self.current.is_loopback() || self.misses >= limits::NODE_ADDRESS_MISSES_MAX
+        self.current.is_loopback() || !self.is_confirmed || self.misses >= limits::NODE_ADDRESS_MISSES_MAX
     }
 }
 
@@ -83,6 +92,8 @@ mod tests {
     #[test]
     fn only_a_lasting_loss_gives_up_an_address() {
         let mut watch = AddressWatch::new(ip("192.0.2.1"));
+        assert!(watch.observe(true), "no server was reached from it yet");
+        watch.is_confirmed = true;
         for _ in 0..2 {
             assert!(!watch.observe(true));
             for _ in 1..limits::NODE_ADDRESS_MISSES_MAX {
