@@ -5,6 +5,8 @@ use crate::agent::pods::PodState;
 use crate::config::{AgentConfig, RuntimeChoice};
 use crate::network::local::{LocalPod, ObjectState};
 use crate::pod::spec::spec_of;
+use crate::runtime::SandboxState;
+use std::net::IpAddr;
 
 impl Driver {
     /// Tells the cluster from now on if pods cannot get addresses, and at which ports programs of the machine listen.
@@ -38,8 +40,10 @@ impl Driver {
 /// The pod as the network needs it; `None` without addresses of its own.
 fn local_pod(state: &PodState) -> Option<LocalPod> {
     let mut sandboxes = state.observed.sandboxes.iter();
-    let sandbox = sandboxes.rfind(|sandbox| !sandbox.addresses.is_empty())?;
-    let addresses = sandbox.addresses.clone();
+    let addresses = match sandboxes.rfind(|sandbox| !sandbox.addresses.is_empty()) {
+        Some(sandbox) => sandbox.addresses.clone(),
+        None => reported_addresses(state)?,
+    };
     match &state.pod {
         Some(pod) if spec_of(pod).host_network => None,
         Some(pod) if state.is_assigned => Some(LocalPod::new(pod, addresses)),
@@ -57,10 +61,23 @@ fn local_pod(state: &PodState) -> Option<LocalPod> {
     }
 }
 
+/// Returns the addresses in the status of a pod that runs in a sandbox for which the runtime does not answer. It would lose its
+/// policies otherwise.
+fn reported_addresses(state: &PodState) -> Option<Vec<IpAddr>> {
+    let is_ready = state
+        .observed
+        .sandboxes
+        .iter()
+        .any(|sandbox| sandbox.state == SandboxState::Ready);
+    let status = state.observed.last_status.as_ref().filter(|_| is_ready)?;
+    let addresses: Vec<IpAddr> = status.pod_ips.iter().filter_map(|own| own.ip.parse().ok()).collect();
+    (!addresses.is_empty()).then_some(addresses)
+}
+
 #[cfg(test)]
 #[test]
 fn a_pod_counts_for_as_long_as_it_has_an_address() {
-    use crate::runtime::{PodIdentity, SandboxInfo, SandboxState};
+    use crate::runtime::{PodIdentity, SandboxInfo};
     let object = |state: &PodState| local_pod(state).map(|pod| pod.object);
     let mut state = PodState::new(PodIdentity::default());
     state.observed.sandboxes.push(SandboxInfo {
@@ -77,5 +94,15 @@ fn a_pod_counts_for_as_long_as_it_has_an_address() {
     state.is_assigned = true;
     assert_eq!(object(&state), Some(ObjectState::Present));
     state.observed.sandboxes[0].addresses.clear();
+    let reported = &mut state.observed.last_status.get_or_insert_default().pod_ips;
+    reported.push(trireme_proto::api::core::v1::PodIp {
+        ip: "10.1.2.3".to_owned(),
+    });
     assert_eq!(object(&state), None);
+    state.observed.sandboxes[0].state = SandboxState::Ready;
+    assert_eq!(
+        object(&state),
+        Some(ObjectState::Present),
+        "the runtime does not answer"
+    );
 }
