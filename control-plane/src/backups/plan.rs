@@ -195,6 +195,11 @@ pub(super) fn unsent<'f>(
     backup.into_iter().chain(newer).collect()
 }
 
+/// Returns true if a file has entries after the last one that the cluster has applied.
+pub(super) fn is_ahead(files: &[KeptFile], applied_index: u64) -> bool {
+    files.iter().any(|file| file.index > applied_index)
+}
+
 /// Describes the files of one place.
 pub(super) fn describe(location: String, files: &[KeptFile]) -> BackupPlace {
     let all = backups(files);

@@ -3,8 +3,9 @@
 //! The bucket's listing decides what is missing, so a new leader, a restart or an emptied bucket need no special care.
 
 use tokio::time::{Instant, sleep};
+use trireme_store::kv::Consistency;
 
-use super::{BackupKeeper, BackupProblem, file::KeptFile, keeper::Step, plan, records::Records, schedule};
+use super::{BackupKeeper, BackupProblem, ProblemKind, file::KeptFile, keeper::Step, plan, records::Records, schedule};
 use crate::limits::{BACKUP_CHECK_PERIOD, BACKUP_SHORT_RETRY_PAUSE};
 
 impl BackupKeeper {
@@ -57,6 +58,7 @@ impl BackupKeeper {
         };
         // Other clusters can use the same bucket, such as one that was restored from it.
         let mut remote = bucket.list(&format!("{}-", self.cluster)).await?;
+        self.refuse_later_history(&remote).await?;
         let requested_at_ms = self.state().requested_at_ms;
         let unsent = plan::unsent((&local, &remote), &records.schedule, requested_at_ms, self.now_ms());
         for file in unsent {
@@ -78,5 +80,22 @@ impl BackupKeeper {
             self.state().bucket = Some(plan::describe(bucket.url().to_owned(), &remote));
         }
         Ok(())
+    }
+
+    /// Fails if the bucket has entries that the cluster has not written. No new file would count as missing there.
+    async fn refuse_later_history(&self, remote: &[KeptFile]) -> Result<(), BackupProblem> {
+        if !plan::is_ahead(remote, self.store.status().state_hash_index) {
+            return Ok(());
+        }
+        // This server may only be behind.
+        self.read(Consistency::Linearizable).await?;
+        if !plan::is_ahead(remote, self.store.status().state_hash_index) {
+            return Ok(());
+        }
+        Err(BackupProblem::new(
+            ProblemKind::Bucket,
+            "the bucket has a later history of this cluster, so no backup is sent; the servers have returned to older data",
+            "name another folder with `trireme cluster backup schedule --to`",
+        ))
     }
 }

@@ -211,6 +211,12 @@ fn the_bucket_gets_one_backup_a_period_and_the_log_of_one_server() {
 }
 
 #[test]
+fn a_bucket_can_be_ahead_of_a_server_that_was_rolled_back() {
+    let remote = [backup(0, 10), segment(1, 11, 30)];
+    assert_eq!([29, 30].map(|applied| is_ahead(&remote, applied)), [true, false]);
+}
+
+#[test]
 fn a_report_has_a_bounded_size() {
     let files: Vec<KeptFile> = (0..500).map(|n| backup(n, n.unsigned_abs())).collect();
     let listed = describe(String::new(), &files).backups;
