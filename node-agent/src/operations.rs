@@ -6,7 +6,7 @@ mod permits;
 mod resizing;
 mod variables;
 
-pub(crate) use containers::{IMAGE_INSPECT_ERROR, Target, Targets, UNEXPECTED_ADMISSION_ERROR};
+pub(crate) use containers::{IMAGE_INSPECT_ERROR, Target, Targets, UNEXPECTED_ADMISSION_ERROR, VOLUME_NOT_MOUNTED};
 pub(crate) use images::{Pulls, import_images};
 pub(crate) use permits::{Permits, ProbeQueue};
 

@@ -4,7 +4,8 @@ use crate::events::statuses;
 use crate::journal::PodJournal;
 use crate::limits;
 use crate::operations::{
-    IMAGE_INSPECT_ERROR, OrderFailure, OrderOutcome, ProbeQueue, SaveTurn, Target, Targets, retry_delay,
+    IMAGE_INSPECT_ERROR, OrderFailure, OrderOutcome, ProbeQueue, SaveTurn, Target, Targets, VOLUME_NOT_MOUNTED,
+    retry_delay,
 };
 use crate::pod::containers::may_run;
 use crate::pod::machine::{allowed_grace, grace_seconds};
@@ -433,6 +434,9 @@ impl PodState {
 
     fn failed(&mut self, operation: Option<&Operation>, failure: OrderFailure, now: Tick) {
         tracing::warn!(pod = %self.identity, reason = failure.reason, message = failure.message, "an operation failed");
+        if failure.reason == VOLUME_NOT_MOUNTED {
+            self.refresh_volumes();
+        }
         let key = self.failure_key(operation);
         let before = match operation {
             Some(Operation::EnsureImage { image, .. }) => match self.observed.images.get(image) {

@@ -5,13 +5,14 @@ use super::{OperationContext, Order, OrderFailure, failure, of_runtime};
 use crate::events::PodEvent;
 use crate::hooks;
 use crate::limits;
+use crate::mounts::is_mount_point;
 use crate::paths::blocking;
 use crate::plugins::devices::DeviceError;
 use crate::pod::hosts;
 use crate::pod::machine::{grace_seconds, is_sidecar};
 use crate::pod::spec::{all_containers, spec_of};
 use crate::runtime::{ContainerConfig, ImageDetails, ImageUser, SandboxConfig, Security, SecurityProfile};
-use crate::volume;
+use crate::volume::{self, nfs::NfsMount};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -24,6 +25,8 @@ use trireme_proto::api::core::v1::{Container, LifecycleHandler, SeLinuxOptions};
 pub(crate) const UNEXPECTED_ADMISSION_ERROR: &str = "UnexpectedAdmissionError";
 /// Reason of a start that has not found its image.
 pub(crate) const IMAGE_INSPECT_ERROR: &str = "ImageInspectError";
+/// Reason of a start that has found a volume unmounted.
+pub(crate) const VOLUME_NOT_MOUNTED: &str = "VolumeNotMounted";
 
 /// A container that may be stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,6 +75,7 @@ impl OperationContext {
         let resolved = async {
             self.await_policies(order).await?;
             self.require_volumes(&container).await?;
+            self.require_mounts(order, &container)?;
             let image = self.resolve_image(order, &mut container).await?;
             self.tell_missing_isolation(order, &container);
             self.tell_missing_labels(order, &name);
@@ -120,6 +124,27 @@ impl OperationContext {
             checked.map_err(|error| failure("CreateContainerConfigError", error.to_string()))?;
         }
         Ok(())
+    }
+
+    /// Fails if a volume of a driver or an NFS export is not mounted any more. The container would write to the node's disk.
+    fn require_mounts(&self, order: &Order, container: &ContainerConfig) -> Result<(), OrderFailure> {
+        let Some(pod) = order.pod.as_deref() else { return Ok(()) };
+        let (identity, references) = (&order.identity, order.references());
+        let mut bare = self.plugins.volumes.unserved(pod, identity, &references);
+        let volumes = spec_of(pod).volumes.iter();
+        let exports = volumes.filter_map(|volume| NfsMount::of(&references, &self.layout, identity, volume));
+        bare.extend(
+            exports
+                .map(|export| export.path)
+                .filter(|path| !is_mount_point(path).unwrap_or(true)),
+        );
+        match container.mounts.iter().find(|mount| bare.contains(&mount.host_path)) {
+            Some(mount) => Err(failure(
+                VOLUME_NOT_MOUNTED,
+                format!("volume {:?} is not mounted", mount.volume),
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Cleans up after a container that could not be created, and reports the failure.

@@ -19,7 +19,7 @@ pub(crate) struct NfsMount {
     source: NfsVolumeSource,
     /// `mountOptions` of a persistent volume.
     options: Vec<String>,
-    pub(super) path: PathBuf,
+    pub(crate) path: PathBuf,
 }
 
 impl NfsMount {

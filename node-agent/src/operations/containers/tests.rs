@@ -222,6 +222,41 @@ async fn the_last_hook_runs_after_a_failed_first_one() {
 }
 
 #[tokio::test]
+async fn a_container_does_not_start_on_a_volume_that_is_not_mounted() {
+    for source in [
+        r#""nfs":{"server":"files","path":"/"}"#,
+        r#""csi":{"driver":"disks.example.com"}"#,
+    ] {
+        let mut bench = bench(None, None);
+        let text = format!(r#"{{"spec":{{"containers":[],"volumes":[{{"name":"data",{source}}}]}}}}"#);
+        let pod: Pod = trireme_proto::json::decode(text.as_bytes()).unwrap().value;
+        bench.order.identity.uid = "u1".to_owned();
+        bench.order.pod = Some(Arc::new(pod));
+        let layout = &bench.context.layout;
+        let host_path = if source.contains("nfs") {
+            layout.pod("u1").unwrap().join("volumes/data")
+        } else {
+            layout.kubelet().published("u1", "data", false).unwrap()
+        };
+        let mount = Mount {
+            volume: "data".to_owned(),
+            container_path: "/data".to_owned(),
+            host_path,
+            sub_path: PathBuf::new(),
+            read_only: false,
+            recursive_read_only: false,
+            propagation: Propagation::None,
+        };
+        let container = ContainerConfig {
+            mounts: vec![mount],
+            ..ContainerConfig::default()
+        };
+        let refused = bench.context.require_mounts(&bench.order, &container).unwrap_err();
+        assert_eq!(refused.reason, VOLUME_NOT_MOUNTED, "{source}");
+    }
+}
+
+#[tokio::test]
 async fn a_hook_can_run_again_in_its_container() {
     let bench = bench(command(&["exit", "3"]), None);
     let sandbox = SandboxConfig::default();

@@ -10,7 +10,7 @@ pub(crate) mod volume;
 
 use super::Changes;
 use crate::events::PodEvent;
-use crate::kubelet_directory::KubeletDirectory;
+use crate::kubelet_directory::{KubeletDirectory, STANDARD};
 use crate::mounts::is_mount_point;
 use crate::paths::{Layout, UnsafePath};
 use crate::pod::{NodeFacts, References};
@@ -219,9 +219,22 @@ impl CsiVolumes {
         was_mounted.is_some_and(|was_mounted| !was_mounted || is_mount_point(place).unwrap_or(true))
     }
 
+    /// Returns the places of a pod's volumes that no driver serves at present.
+    pub(crate) fn unserved(&self, pod: &Pod, identity: &PodIdentity, references: &References) -> Vec<PathBuf> {
+        let volumes = volume::of_pod(pod, identity, references).into_iter();
+        let places = volumes.filter_map(|volume| {
+            self.directory()
+                .published(&identity.uid, &volume.name, volume.is_block)
+                .ok()
+        });
+        places
+            .filter(|place| !self.is_served(place) && !is_mount_point(place).unwrap_or(true))
+            .collect()
+    }
+
     fn note_served(&self, place: &Path) {
         let is_mounted = is_mount_point(place).unwrap_or(false);
-        self.state().served.insert(place.to_owned(), is_mounted);
+        *self.state().served.entry(place.to_owned()).or_default() |= is_mounted;
     }
 
     /// Has all volumes of a pod mounted. Those that are mounted already stay.
@@ -345,6 +358,13 @@ impl CsiVolumes {
         make_directory(target.parent().unwrap_or(target))?;
         let published = driver.publish(volume, (staging, target), used).await;
         published.map_err(|error| error.to_string())?;
+        let astray = self.directory().in_pods(target);
+        if is_mount_point(&astray).unwrap_or(false) && !is_mount_point(target).unwrap_or(true) {
+            return Err(format!(
+                "the driver has mounted it at {} of the machine, where the pod does not see it; start the agent with --kubelet-dir {STANDARD}",
+                astray.display()
+            ));
+        }
         self.note_served(target);
         Ok(())
     }
