@@ -372,6 +372,8 @@ pub const DEVICE_CRITERIA_BYTES: usize = 4 << 20;
 pub const CLAIM_STEPS_PER_PASS: usize = 200;
 /// Seconds after which a volume is detached from an unhealthy node that still uses it. Value of Kubernetes.
 pub const FORCED_DETACH_SECONDS: i64 = 360;
+/// Seconds between two checks whether a disk is free that another volume object has attached.
+pub const TWIN_VOLUME_RECHECK_SECONDS: i64 = 10;
 /// Number of finished pods that are kept for inspection. Value of Kubernetes.
 pub const FINISHED_PODS: usize = 12_500;
 /// Seconds between two counts of finished pods.

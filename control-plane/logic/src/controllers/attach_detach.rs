@@ -19,7 +19,7 @@ use crate::{
     controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
     facts::{conditions, owners, pods, storage, times},
     kind::{Kind, metadata_of},
-    limits::FORCED_DETACH_SECONDS,
+    limits::{FORCED_DETACH_SECONDS, TWIN_VOLUME_RECHECK_SECONDS},
     object::ObjectKey,
     world::{Change, World, attached_volume},
 };
@@ -114,7 +114,7 @@ impl Controller for AttachDetach {
             follow(world, attachment, source, is_used, context, &mut outcome);
         }
         if let (Some(volume), Some(source)) = (volume, source) {
-            attach(world, volume, source, &users, &mut outcome);
+            attach(world, volume, source, &users, context.now, &mut outcome);
         }
         outcome
     }
@@ -236,14 +236,15 @@ impl Release {
         };
         let name = source.map(storage::name_on_node);
         let in_use = node.status.iter().flat_map(|status| &status.volumes_in_use);
-        let is_mounted = || in_use.into_iter().any(|volume| Some(volume) == name.as_ref());
+        let is_mounted = in_use.into_iter().any(|volume| Some(volume) == name.as_ref());
         if is_out_of_service(node) {
             Self::Done
-        } else if !is_ready(node) {
+        } else if !is_ready(node) && (name.is_none() || is_mounted) {
             Self::Unknown
-        } else if is_mounted() {
+        } else if is_mounted {
             Self::Pending
         } else {
+            // An agent gets an attachment only after it has listed the volume.
             Self::Done
         }
     }
@@ -265,6 +266,7 @@ fn attach(
     volume: &PersistentVolume,
     source: &CsiPersistentVolumeSource,
     users: &BTreeMap<&str, Vec<&Pod>>,
+    now: Time,
     outcome: &mut Outcome,
 ) {
     let name = &metadata_of(volume).name;
@@ -286,12 +288,37 @@ fn attach(
                 let message = format!("Multi-Attach error for volume {name:?} {}", blocked_by(pod, &others));
                 outcome.events.extend(tell(&[*pod], "FailedAttachVolume", &message));
             }
+        } else if !is_shared && is_taken_by_twin(world, volume, source, node) {
+            let message = format!("Multi-Attach error for volume {name:?} {}", blocked_by(pods[0], &[]));
+            outcome.events.extend(tell(pods, "FailedAttachVolume", &message));
+            // No change of the other volume wakes this one.
+            outcome.requeue_at = times::earlier(
+                outcome.requeue_at,
+                Some(times::plus_seconds(now, TWIN_VOLUME_RECHECK_SECONDS)),
+            );
         } else if world.get::<Node>(&ObjectKey::new("", *node)).is_some() {
             attached.insert(*node);
             let attachment = new_attachment(name, source, node);
             outcome.writes.push(Write::Create(Box::new(attachment)));
         }
     }
+}
+
+/// Returns true if another volume of the same disk is attached to another node. Of two that want to be, the first by name wins.
+fn is_taken_by_twin(world: &World, volume: &PersistentVolume, source: &CsiPersistentVolumeSource, node: &str) -> bool {
+    let name = &metadata_of(volume).name;
+    let is_same = |other: &CsiPersistentVolumeSource| {
+        other.volume_handle == source.volume_handle && other.driver == source.driver
+    };
+    let mut twins = world
+        .list::<PersistentVolume>("")
+        .filter(|other| storage::csi_source(other).is_some_and(is_same));
+    twins.any(|twin| {
+        let other = &metadata_of(twin).name;
+        let is_attached = || own_attachments(world, other).any(|attachment| node_of(attachment) != node);
+        let is_wanted = || users_of(world, twin).keys().any(|wanted| *wanted != node);
+        other != name && (is_attached() || (other < name && is_wanted()))
+    })
 }
 
 /// Says why a pod must wait for a volume. Users of a namespace do not learn the names of pods in others.

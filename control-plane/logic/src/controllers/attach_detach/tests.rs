@@ -13,7 +13,7 @@ use super::node_of;
 use crate::{
     facts::{owners, pods},
     kind::{Kind, metadata_of},
-    limits::FORCED_DETACH_SECONDS,
+    limits::{FORCED_DETACH_SECONDS, TWIN_VOLUME_RECHECK_SECONDS},
     testing::{harness::Harness, mk_pod},
 };
 
@@ -27,27 +27,36 @@ fn cluster(driver: &Value, access_mode: &str) -> Harness {
     harness.create(object::<CsiDriver>(
         &json!({"metadata": {"name": "disks.example.com"}, "spec": driver}),
     ));
+    add_volume(&mut harness, "disk", "data", access_mode);
+    harness
+}
+
+/// Adds a volume for the disk, and its claim.
+fn add_volume(harness: &mut Harness, name: &str, claim: &str, access_mode: &str) {
     harness.create(object::<PersistentVolume>(
-        &json!({"metadata": {"name": "disk"}, "spec": {
+        &json!({"metadata": {"name": name}, "spec": {
             "accessModes": [access_mode],
             "capacity": {"storage": "1Gi"},
             "csi": {"driver": "disks.example.com", "volumeHandle": "7"},
         }}),
     ));
     harness.create(object::<PersistentVolumeClaim>(
-        &json!({"metadata": {"name": "data", "namespace": "default"}, "spec": {
+        &json!({"metadata": {"name": claim, "namespace": "default"}, "spec": {
             "accessModes": [access_mode],
             "resources": {"requests": {"storage": "1Gi"}},
             "storageClassName": "",
         }}),
     ));
     harness.settle();
-    harness
 }
 
 /// Creates a pod that uses the claim on a node.
 fn run_on(harness: &mut Harness, name: &str, node: &str) {
-    let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
+    run_with_claim(harness, name, node, "data");
+}
+
+fn run_with_claim(harness: &mut Harness, name: &str, node: &str, claim: &str) {
+    let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": claim}}]);
     let volumes = object::<Pod>(&json!({"metadata": {}, "spec": {"containers": [], "volumes": volumes}}));
     let mut pod = mk_pod("default", name);
     let spec = pod.spec.get_or_insert_default();
@@ -153,6 +162,9 @@ fn a_node_that_still_uses_a_disk_keeps_it() {
 fn a_silent_node_loses_its_disk_after_six_minutes() {
     let mut harness = cluster(&json!({}), "ReadWriteOnce");
     run_on(&mut harness, "first", "node-0");
+    let mut node = harness.get::<Node>("", "node-0").clone();
+    node.status.get_or_insert_default().volumes_in_use = vec!["kubernetes.io/csi/disks.example.com^7".to_owned()];
+    harness.put(Box::new(node));
     harness.alive.remove("node-0");
     harness.pass_seconds(100);
     assert!(!pods::is_finished(harness.get("default", "first")));
@@ -166,4 +178,29 @@ fn a_silent_node_loses_its_disk_after_six_minutes() {
     harness.pass_seconds(2);
     attend(&mut harness);
     assert_eq!(attached_to(&harness), [""; 0]);
+}
+
+#[test]
+fn a_silent_node_does_not_keep_a_disk_that_it_has_unmounted() {
+    let mut harness = cluster(&json!({}), "ReadWriteOnce");
+    run_on(&mut harness, "first", "node-0");
+    harness.alive.remove("node-0");
+    harness.pass_seconds(100);
+    harness.forget_pod(&owners::key_of(harness.get::<Pod>("default", "first")));
+    attend(&mut harness);
+    assert_eq!(attached_to(&harness), [""; 0]);
+}
+
+#[test]
+fn two_volumes_of_one_disk_are_not_attached_to_two_nodes() {
+    let mut harness = cluster(&json!({}), "ReadWriteOnce");
+    add_volume(&mut harness, "copy", "restored", "ReadWriteOnce");
+    run_on(&mut harness, "first", "node-0");
+    run_with_claim(&mut harness, "second", "node-1", "restored");
+    assert_eq!(attached_to(&harness), ["node-0"]);
+    harness.delete::<Pod>("default", "first", Some(0));
+    attend(&mut harness);
+    harness.pass_seconds(TWIN_VOLUME_RECHECK_SECONDS);
+    attend(&mut harness);
+    assert_eq!(attached_to(&harness), ["node-1"]);
 }
