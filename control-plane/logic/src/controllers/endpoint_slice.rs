@@ -16,7 +16,7 @@ use trireme_proto::api::{
 };
 
 use crate::{
-    controller::{Context, Controller, EventRecord, EventType, Outcome},
+    controller::{Context, Controller, EventRecord, EventType, Outcome, Write},
     facts::{
         endpoint_slices::{MANAGED_BY, SERVICE_NAME},
         owners, pods, selectors,
@@ -73,7 +73,7 @@ impl Controller for EndpointSliceController {
         let Some(service) = world.get::<Service>(key) else {
             return Outcome::default();
         };
-        if owners::is_terminating(service) || world.is_namespace_closed(&key.namespace) {
+        if world.is_namespace_closed(&key.namespace) {
             return Outcome::default();
         }
         // The limit holds for the slices of users, too.
@@ -91,7 +91,9 @@ impl Controller for EndpointSliceController {
         let labels = [(SERVICE_NAME, &*key.name), (MANAGED_BY, MANAGER)];
         let mut existing = world.with_labels::<EndpointSlice>(&key.namespace, &labels);
         existing.retain(|slice| !owners::is_terminating(*slice));
-        let writes = packing::pack(service, wanted, existing, context.seed);
+        let mut writes = packing::pack(service, wanted, existing, context.seed);
+        // A finalizer can keep a service for long, and nodes serve it meanwhile.
+        writes.retain(|write| !owners::is_terminating(service) || !matches!(write, Write::Create(_)));
         Outcome {
             writes,
             events,

@@ -88,6 +88,19 @@ fn a_service_is_warned_of_endpoints_beyond_its_limit() {
 }
 
 #[test]
+fn endpoints_follow_the_pods_while_a_finalizer_keeps_the_service() {
+    let mut harness = cluster();
+    let mut service = mk_service("default", "web");
+    service.metadata.as_mut().unwrap().finalizers = vec!["example.com/balancer".into()];
+    harness.create(service);
+    harness.settle();
+    harness.delete::<Service>("default", "web", None);
+    harness.put(Box::new(running("a", 1)));
+    harness.settle();
+    assert_eq!(slices(&harness)[0].endpoints.len(), 1);
+}
+
+#[test]
 fn endpoints_follow_the_pods() {
     let mut harness = cluster();
     harness.create(mk_service("default", "web"));
