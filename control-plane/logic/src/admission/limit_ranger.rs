@@ -15,7 +15,10 @@ use crate::{
     field_error::FieldErrors,
     kinds::{
         persistent_volume_claim::requested_size,
-        pod::resources::{PodTotals, pod_totals},
+        pod::{
+            qos_class,
+            resources::{PodTotals, pod_totals},
+        },
     },
     limits::LIMIT_RANGE_CHECKS,
     object::Object,
@@ -35,7 +38,15 @@ impl AdmissionPlugin for LimitRanger {
 
     fn mutate(&self, request: &AdmissionRequest, object: &mut dyn Object, lookup: &dyn AdmissionLookup) {
         if request.operation == Operation::Create && request.info.kind == "Pod" {
-            apply_limit_ranges(object, &lookup.limit_ranges(&request.key.namespace));
+            let ranges = lookup.limit_ranges(&request.key.namespace);
+            apply_limit_ranges(object, &ranges);
+            // The class was determined without the defaults.
+            if let Some(pod) = object
+                .downcast_mut::<Pod>()
+                .filter(|pod| pod.status.is_some() && !ranges.is_empty())
+            {
+                pod.status.get_or_insert_default().qos_class = qos_class(pod).to_owned();
+            }
         }
     }
 

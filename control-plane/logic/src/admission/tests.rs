@@ -389,6 +389,19 @@ fn limit_ranges_fill_in() {
 }
 
 #[test]
+fn default_resources_decide_the_class() {
+    let cluster = Cluster {
+        limit_ranges: limit_range(json!([{"type": "Container", "defaultRequest": {"cpu": "1"}}])),
+        ..Cluster::default()
+    };
+    let mut pod: Pod = from_json(
+        json!({"metadata": {}, "spec": {"containers": [{"name": "main"}]}, "status": {"qosClass": "BestEffort"}}),
+    );
+    mutate(&request(Operation::Create, &pod), &mut pod, &cluster);
+    assert_eq!(pod.status.expect("a status").qos_class, "Burstable");
+}
+
+#[test]
 fn limit_ranges_do_not_multiply_without_limit() {
     let defaults: BTreeMap<String, &str> = (0..999).map(|index| (format!("example.com/r{index}"), "1")).collect();
     let ranges = limit_range(json!([{"type": "Container", "defaultRequest": defaults}]));

@@ -325,9 +325,12 @@ pub fn check_changed_pod(
         return Ok(());
     };
     let same = |new: &PodSpec, old: &PodSpec| {
-        new.containers == old.containers
-            && new.init_containers == old.init_containers
-            && new.ephemeral_containers == old.ephemeral_containers
+        // Only images and resources of these can change, and no standard is about resources.
+        let [images, old_images] = [new, old].map(|spec| {
+            let containers = spec.containers.iter().chain(&spec.init_containers);
+            containers.map(|container| container.image.clone()).collect::<Vec<_>>()
+        });
+        images == old_images && new.ephemeral_containers == old.ephemeral_containers
     };
     match (&pod.spec, &old.spec) {
         (Some(new), Some(old)) if !same(new, old) => check_pod(request, policy, pod),

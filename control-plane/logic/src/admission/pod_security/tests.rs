@@ -167,7 +167,11 @@ fn only_changed_containers_are_checked_again() {
     };
     let mut labelled = old.clone();
     labelled.metadata.get_or_insert_default().labels = labels(&[("a", "b")]);
+    let resources = &mut labelled.spec.as_mut().expect("a spec").containers[0].resources;
+    resources.get_or_insert_default().limits = [("cpu".to_owned(), "2".parse().expect("a quantity"))].into();
     assert!(check_changed_pod(&request, &policy, &labelled, &old).is_ok());
+    labelled.spec.as_mut().expect("a spec").containers[0].image.push('2');
+    assert!(check_changed_pod(&request, &policy, &labelled, &old).is_err());
     let debugged = pod(json!({"spec": {"ephemeralContainers": [
         {"name": "debug", "image": "sh:1", "securityContext": {"privileged": true}},
     ]}}));
