@@ -16,7 +16,7 @@ use std::{
 use trireme_proto::api::{core::v1::Pod, meta::v1::Time, policy::v1::PodDisruptionBudget};
 
 use super::{
-    Class, Decisions, NodeState,
+    Class, Decisions, FilterReason, NodeState,
     filters::{self, node_affinity::only_node},
     nodes::Nodes,
     pass::{Pass, Refusal},
@@ -143,6 +143,8 @@ impl<'w> Pass<'w, '_> {
         if let Some(place) = self
             .nominated_place(pod)
             .filter(|place| self.has_ending_pod(pod, *place))
+            // A cordoned or lost node is not worth the wait (kubernetes/kubernetes#92600).
+            .filter(|place| self.check_place(class, *place).iter().all(FilterReason::is_resolvable))
         {
             let why = "not eligible due to a terminating pod on the nominated node.";
             return (Some(place), why.to_owned());
@@ -250,7 +252,7 @@ impl<'w> Pass<'w, '_> {
                 let reason = group.and_then(|group| self.neighbours.check(group, *place, self.nodes));
                 return reason.is_some_and(|reason| reason.is_resolvable());
             }
-            reasons.iter().all(super::FilterReason::is_resolvable)
+            reasons.iter().all(FilterReason::is_resolvable)
         };
         let places = (0..self.nodes.len()).filter(is_helpable).collect();
         (places, Some(shape.serial()))

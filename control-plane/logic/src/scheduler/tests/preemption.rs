@@ -305,6 +305,27 @@ fn basic_preemption_works() {
     }
 }
 
+#[test]
+fn a_cordoned_node_is_not_waited_for() {
+    let mut ending = asking("ending", "a", "4", 0);
+    ending.metadata.as_mut().unwrap().deletion_timestamp = Some(at(0));
+    let mut p = asking("p", "", "2", 10);
+    p.status.as_mut().unwrap().nominated_node_name = "a".into();
+    let cordoned = node("a", |node| node.spec.get_or_insert_default().unschedulable = true);
+    let objects = vec![
+        cordoned,
+        node("b", |_| {}),
+        boxed(ending),
+        boxed(asking("low", "b", "4", 0)),
+        boxed(p),
+    ];
+    let options = Options {
+        now: at(0),
+        ..options()
+    };
+    assert_eq!(schedule(&world(objects), &options).unschedulable[0].nominated_node, "b");
+}
+
 /// The nominated pod waited for ever in Kubernetes: kubernetes/kubernetes#95752.
 #[test]
 fn a_victim_that_never_ends_is_given_up() {
