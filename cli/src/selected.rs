@@ -69,6 +69,13 @@ impl SelectionArgs {
         Ok(targets)
     }
 
+    /// Reads the manifests, and keeps those with the selected labels.
+    pub(crate) async fn documents(&self, files: &FileArgs) -> Result<Vec<Document>> {
+        let mut documents = manifest::read_if_any(files).await?;
+        manifest::select(&mut documents, &self.labels.selector)?;
+        Ok(documents)
+    }
+
     /// Returns the selection for a list or a watch.
     pub(crate) fn selection(&self) -> Selection {
         Selection {
@@ -176,7 +183,7 @@ impl SelectedArgs {
 
     async fn of_manifests(&self, discovery: &Discovery, session: &Session) -> Result<Vec<Selected>> {
         let mut selected = Vec::new();
-        for document in manifest::read_if_any(&self.files).await? {
+        for document in self.selection.documents(&self.files).await? {
             let resource = discovery.of_document(&document)?;
             let namespace = session.namespace_of(&document.object, resource)?;
             selected.push(Selected {

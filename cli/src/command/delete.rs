@@ -14,7 +14,7 @@ use crate::duration;
 use crate::exit::{Exit, Failure};
 use crate::follow::Follow;
 use crate::http::{Method, print_response};
-use crate::input::manifest::{self, FileArgs};
+use crate::input::manifest::FileArgs;
 use crate::object::Object;
 use crate::outcomes::Outcomes;
 use crate::output::{is_confirmed, say, warn};
@@ -326,7 +326,7 @@ async fn find(
     let mut victims = Vec::new();
     refuse_both(&args.files, &args.resources)?;
     if args.files.is_given() {
-        for document in manifest::read_if_any(&args.files).await? {
+        for document in args.selection.documents(&args.files).await? {
             let found = discovery.of_document(&document).and_then(|resource| {
                 let namespace = session.namespace_of(&document.object, resource)?;
                 Ok((resource.clone(), namespace.to_owned()))

@@ -14,7 +14,7 @@ use self::rows::{Shape, ShapeOptions};
 use self::sort::SortKey;
 use crate::exit::{Exit, Failure};
 use crate::http::{Method, print_response};
-use crate::input::manifest::{self, FileArgs};
+use crate::input::manifest::FileArgs;
 use crate::object::Object;
 use crate::outcomes::Outcomes;
 use crate::output::{Format, OutputArgs, print, print_objects, tell_none_found};
@@ -152,7 +152,7 @@ async fn asked(args: &GetArgs, session: &Session, discovery: &Discovery) -> Resu
     refuse_both(&args.files, &args.resources)?;
     if args.files.is_given() {
         let mut asked = Vec::new();
-        for document in manifest::read_if_any(&args.files).await? {
+        for document in args.selection.documents(&args.files).await? {
             let resource = discovery.of_document(&document)?;
             asked.push(Asked {
                 namespace: session.namespace_of(&document.object, resource)?.to_owned(),

@@ -277,7 +277,7 @@ async fn find(
 ) -> Result<Vec<Awaited>> {
     let mut awaited = Vec::new();
     let documents = if args.files.is_given() {
-        manifest::read_if_any(&args.files).await?
+        args.selection.documents(&args.files).await?
     } else {
         Vec::new()
     };
