@@ -33,11 +33,20 @@ pub(crate) struct CordonArgs {
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     /// Nodes with these labels
-    #[arg(short = 'l', long, value_name = "SELECTOR")]
+    // A script's unset variable must not choose all nodes.
+    #[arg(short = 'l', long, value_name = "SELECTOR", value_parser = selector_of_nodes)]
     selector: Option<String>,
     /// Change nothing
     #[arg(long, value_enum, default_value_t, value_name = "WHERE", num_args = 0..=1, require_equals = true, default_missing_value = "client")]
     pub(crate) dry_run: DryRun,
+}
+
+/// Refuses an empty selector.
+pub(crate) fn selector_of_nodes(text: &str) -> Result<String, &'static str> {
+    if text.trim().is_empty() {
+        return Err("an empty selector would choose all nodes");
+    }
+    Ok(text.to_owned())
 }
 
 /// Returns the nodes that match the selector, or without one the named ones.

@@ -35,7 +35,7 @@ pub(crate) struct TaintArgs {
     #[arg(long, conflicts_with = "selector")]
     all: bool,
     /// Nodes with these labels
-    #[arg(short = 'l', long, value_name = "SELECTOR")]
+    #[arg(short = 'l', long, value_name = "SELECTOR", value_parser = super::cordon::selector_of_nodes)]
     selector: Option<String>,
     #[command(flatten)]
     written: WrittenArgs,
@@ -223,6 +223,9 @@ pub(crate) async fn run(args: TaintArgs, session: &Session) -> Result<()> {
     if selector.is_none() && nodes.is_empty() {
         let message = "at least one resource name must be specified since 'all' parameter is not set";
         return Err(Failure::usage(message).into());
+    }
+    if selector.is_some() && !nodes.is_empty() {
+        return Err(Failure::usage("name nodes, or pass a selector or --all, but not both").into());
     }
     let mut outcomes = Outcomes::default();
     let mut written = args.written.report();
