@@ -191,7 +191,7 @@ pub(super) fn absorb(all: &mut Vec<Resource>, generated: Generated) -> Result<()
     }
     new.value["metadata"] = metadata;
     old.value = new.value;
-    old.needs_hash = new.needs_hash;
+    old.needs_hash &= new.needs_hash;
     Ok(())
 }
 

@@ -31,6 +31,8 @@ use crate::limits;
 
 /// Deepest nesting of kustomizations.
 const DEPTH_MAX: usize = 32;
+/// Annotation of an object that only serves the build.
+const LOCAL_CONFIG: &str = "config.kubernetes.io/local-config";
 
 /// Returns the objects of the kustomization in a folder.
 pub(crate) fn build(folder: &Path) -> Result<Vec<Value>> {
@@ -43,6 +45,10 @@ pub(crate) fn build(folder: &Path) -> Result<Vec<Value>> {
         resource.add_hash();
     }
     names::update_references(&mut all)?;
+    all.retain(|resource| {
+        let local = &resource.value["metadata"]["annotations"][LOCAL_CONFIG];
+        local.is_null() || local == "false"
+    });
     sort(&mut all, file.sort_options.as_ref())?;
     Ok(all.into_iter().map(|resource| resource.value).collect())
 }
@@ -182,6 +188,10 @@ fn transform(all: &mut Vec<Resource>, file: &Kustomization, folder: &Path) -> Re
     }
     if !file.namespace.is_empty() {
         set_namespace(all, &file.namespace);
+        // Objects of two namespaces can have become one.
+        for resource in std::mem::take(all) {
+            resource::add(all, resource).context("namespace")?;
+        }
     }
     for resource in all.iter_mut() {
         resource.add_prefix(&file.name_prefix);

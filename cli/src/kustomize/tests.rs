@@ -18,6 +18,38 @@ fn output_equals_that_of_kustomize() {
 }
 
 #[test]
+fn names_are_those_that_kustomize_gives() {
+    let map = |metadata: &str| format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{{metadata}}}}}\n---\n");
+    let local = "name: b, annotations: {config.kubernetes.io/local-config: 'true'}";
+    for (objects, rest, expected) in [
+        (
+            map("name: a"),
+            "configMapGenerator: [{name: a, behavior: merge, literals: [x=y]}]",
+            Some("a"),
+        ),
+        (map("name: a") + &map(local), "", Some("a")),
+        (
+            map("name: a, namespace: one") + &map("name: a, namespace: two"),
+            "namespace: both",
+            None,
+        ),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(
+            folder.path().join("kustomization.yaml"),
+            format!("resources: [a.yaml]\n{rest}"),
+        )
+        .unwrap();
+        std::fs::write(folder.path().join("a.yaml"), objects.trim_end_matches("---\n")).unwrap();
+        let names = build(folder.path()).ok().map(|all| {
+            let names = all.iter().filter_map(|object| object["metadata"]["name"].as_str());
+            names.collect::<Vec<_>>().join(" ")
+        });
+        assert_eq!(names.as_deref(), expected, "{objects}{rest}");
+    }
+}
+
+#[test]
 fn what_cannot_be_built_is_refused() {
     for (file, expected) in [
         ("resources: [a.yaml]\nnamPrefix: x", "unknown field `namPrefix`"),
