@@ -153,11 +153,11 @@ impl<'a> Remote<'a> {
         let metadata = std::fs::metadata(&source).with_context(|| source.display().to_string())?;
         let mut target = PathBuf::from(&self.path);
         if self.is_directory().await {
-            let name = source.canonicalize()?;
-            target.push(name.file_name().unwrap_or_default());
+            target.push(name_in_directory(&source)?);
         }
         let parent = match target.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => parent.display().to_string(),
+            None if target.has_root() => "/".to_owned(),
             _ => ".".to_owned(),
         };
         let name = PathBuf::from(target.file_name().unwrap_or(".".as_ref()));
@@ -202,6 +202,16 @@ impl<'a> Remote<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns the name that a source gets in a directory: its last part as written. That is empty for `DIR/.`, which copies the content.
+fn name_in_directory(source: &Path) -> io::Result<PathBuf> {
+    let text = source.to_string_lossy();
+    Ok(match text.trim_end_matches('/').rsplit('/').next() {
+        Some(".") => PathBuf::new(),
+        Some("..") => source.canonicalize()?.file_name().unwrap_or_default().into(),
+        _ => source.file_name().unwrap_or_default().into(),
+    })
 }
 
 /// Reads a command's output to its end, and passes it to `output`, if there is one. Returns the outcome and the error output.
@@ -448,6 +458,22 @@ mod tests {
             let archive = archive.into_inner().unwrap();
             let refused = unpack(archive.as_slice(), Path::new("data"), directory.path()).unwrap_err();
             assert_eq!(refused.kind(), io::ErrorKind::InvalidData, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_source_keeps_the_name_that_was_written() {
+        for (source, expected) in [
+            ("site/.", ""),
+            (".", ""),
+            ("site/", "site"),
+            ("a/link.conf", "link.conf"),
+        ] {
+            assert_eq!(
+                name_in_directory(Path::new(source)).unwrap(),
+                Path::new(expected),
+                "{source}"
+            );
         }
     }
 }

@@ -109,6 +109,30 @@ pub(crate) async fn remove(
     object: &Object,
     how: &DeletionArgs,
 ) -> Result<()> {
+    begin_removal(resources, resource, object, how).await?;
+    await_removal(resources, resource, object, how).await
+}
+
+/// Deletes an object, unless it is gone.
+pub(crate) async fn begin_removal(
+    resources: &Resources,
+    resource: &ApiResource,
+    object: &Object,
+    how: &DeletionArgs,
+) -> Result<()> {
+    match resources.delete(how.request(resource, object)).await {
+        Err(error) if !error.is_not_found() => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Waits until a deleted object is gone.
+pub(crate) async fn await_removal(
+    resources: &Resources,
+    resource: &ApiResource,
+    object: &Object,
+    how: &DeletionArgs,
+) -> Result<()> {
     let victim = Victim {
         resource: resource.clone(),
         namespace: object.namespace().to_owned(),
@@ -116,14 +140,8 @@ pub(crate) async fn remove(
         uid: object.uid().to_owned(),
         place: String::new(),
     };
-    match resources.delete(how.request(resource, object)).await {
-        Err(error) if error.is_not_found() => Ok(()),
-        deleted => {
-            deleted?;
-            let timeout = how.timeout.filter(|timeout| !timeout.is_zero());
-            gone(resources, &victim, timeout.unwrap_or(GONE_TIMEOUT)).await
-        }
-    }
+    let timeout = how.timeout.filter(|timeout| !timeout.is_zero());
+    gone(resources, &victim, timeout.unwrap_or(GONE_TIMEOUT)).await
 }
 
 /// Flags of `delete`.

@@ -2,10 +2,10 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use trireme_proto::v1::ResourceRef;
+use trireme_proto::v1::{ApiResource, ResourceRef};
 
 use crate::command::apply::{Applier, creatable};
-use crate::command::delete::{DeletionArgs, remove};
+use crate::command::delete::{DeletionArgs, await_removal, begin_removal};
 use crate::exit::Failure;
 use crate::http::{Method, print_response};
 use crate::input::manifest::{self, Document, FileArgs};
@@ -57,44 +57,106 @@ pub(crate) async fn run(args: ReplaceArgs, session: &Session) -> Result<()> {
     let applier = Applier::new(session, args.written.write.clone()).await?;
     let mut written = args.written.report();
     let mut outcomes = Outcomes::default();
-    for document in documents {
-        if let Some(object) = outcomes.note(replace(&document, &applier, &args).await)? {
+    let mut checked = Vec::new();
+    for document in &documents {
+        checked.extend(outcomes.note(Replacement::check(document, &applier, &args).await)?);
+    }
+    if args.force && outcomes.has_failed() {
+        // An object that stays could keep a deleted one from ending.
+        return written.finish(outcomes);
+    }
+    // All deletions come first: a claim goes only after the pods that use it, and a namespace takes its content with it.
+    let mut deleted = Vec::new();
+    for replacement in checked {
+        if outcomes.also(replacement.delete(&applier, &args).await)?.is_some() {
+            deleted.push(replacement);
+        }
+    }
+    let mut gone = Vec::new();
+    for replacement in deleted {
+        if outcomes.also(replacement.await_end(&applier, &args).await)?.is_some() {
+            gone.push(replacement);
+        }
+    }
+    for replacement in gone {
+        if let Some(object) = outcomes.also(replacement.write(&applier, &args).await)? {
             written.add(object, "replaced")?;
         }
     }
     written.finish(outcomes)
 }
 
-async fn replace(document: &Document, applier: &Applier<'_>, args: &ReplaceArgs) -> Result<Object> {
-    let (resource, object) = applier.place(document)?;
-    applier.write.check(document);
-    let mut object = applier.write.with_config(object);
-    applier.write.record(&mut object);
-    let context = || format!("error when replacing {:?}", document.place);
-    let mut place = reference(&resource, object.namespace(), object.name());
-    if !args.force {
-        place.subresource.clone_from(&args.subresource);
-        if applier.write.dry_run == DryRun::Client {
-            return Ok(object);
+/// The replacement of one object.
+struct Replacement {
+    resource: ApiResource,
+    object: Object,
+    /// The object that `--force` deletes.
+    before: Option<Object>,
+    /// Beginning of error messages.
+    context: String,
+}
+
+impl Replacement {
+    /// Reads a document. With `--force`, also checks that its object can be created again.
+    async fn check(document: &Document, applier: &Applier<'_>, args: &ReplaceArgs) -> Result<Self> {
+        let (resource, object) = applier.place(document)?;
+        applier.write.check(document);
+        let mut object = applier.write.with_config(object);
+        applier.write.record(&mut object);
+        let (context, mut before) = (format!("error when replacing {:?}", document.place), None);
+        if args.force {
+            object = creatable(object);
+            let place = reference(&resource, object.namespace(), object.name());
+            before = applier.resources.get_opt(&place).await?;
         }
-        return replace_latest(&place, object, applier).await.with_context(context);
+        if before.is_some() {
+            applier.check_new(&resource, &object).await.context(context.clone())?;
+        }
+        Ok(Self {
+            resource,
+            object,
+            before,
+            context,
+        })
     }
-    let object = creatable(object);
-    if let Some(before) = applier.resources.get_opt(&place).await? {
-        applier.check_new(&resource, &object).await.with_context(context)?;
-        remove(&applier.resources, &resource, &before, &args.deletion)
+
+    async fn delete(&self, applier: &Applier<'_>, args: &ReplaceArgs) -> Result<()> {
+        let Some(before) = &self.before else { return Ok(()) };
+        let deleted = begin_removal(&applier.resources, &self.resource, before, &args.deletion).await;
+        deleted.context(self.context.clone())?;
+        say(format!("{} \"{}\" deleted", qualified(&self.resource), before.name()))
+    }
+
+    async fn await_end(&self, applier: &Applier<'_>, args: &ReplaceArgs) -> Result<()> {
+        let Some(before) = &self.before else { return Ok(()) };
+        let gone = await_removal(&applier.resources, &self.resource, before, &args.deletion).await;
+        gone.context(self.context.clone())
+    }
+
+    async fn write(self, applier: &Applier<'_>, args: &ReplaceArgs) -> Result<Object> {
+        let Self {
+            resource,
+            object,
+            context,
+            ..
+        } = self;
+        if !args.force {
+            let mut place = reference(&resource, object.namespace(), object.name());
+            place.subresource.clone_from(&args.subresource);
+            if applier.write.dry_run == DryRun::Client {
+                return Ok(object);
+            }
+            return replace_latest(&place, object, applier).await.context(context);
+        }
+        let (all, options) = (reference(&resource, object.namespace(), ""), applier.write.options());
+        let item = applier
+            .resources
+            .create(&all, &object, &options)
             .await
-            .with_context(context)?;
-        say(format!("{} \"{}\" deleted", qualified(&resource), before.name()))?;
+            .context(context)?;
+        warn_all(&item.warnings);
+        object_of(&item)
     }
-    let all = reference(&resource, object.namespace(), "");
-    let item = applier
-        .resources
-        .create(&all, &object, &applier.write.options())
-        .await
-        .with_context(context)?;
-    warn_all(&item.warnings);
-    object_of(&item)
 }
 
 /// Replaces an object. Without a version in the manifest, it replaces the latest one: servers want a version for some kinds.

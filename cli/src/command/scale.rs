@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use trireme_proto::v1::ResourceRef;
 
 use crate::duration;
 use crate::exit::{Exit, Failure};
@@ -12,7 +13,8 @@ use crate::follow::Follow;
 use crate::object::Object;
 use crate::outcomes::Outcomes;
 use crate::output::warn_all;
-use crate::resources::{Resources, object_of};
+use crate::resolve::api_version;
+use crate::resources::Resources;
 use crate::selected::{Selected, SelectedArgs};
 use crate::session::Session;
 use crate::written::WrittenArgs;
@@ -89,7 +91,7 @@ async fn reached(args: &ScaleArgs, resources: &Resources, selected: &Selected) -
     })
 }
 
-/// Scales one object and returns it.
+/// Scales one object by its subresource, which knows the place of the number. Returns the object as far as it is printed.
 async fn scale(args: &ScaleArgs, resources: &Resources, selected: &Selected) -> Result<Object> {
     let Selected { resource, place } = selected;
     if !resource.subresources.iter().any(|s| s == "scale") {
@@ -97,6 +99,29 @@ async fn scale(args: &ScaleArgs, resources: &Resources, selected: &Selected) -> 
         let help = "scale a deployment, replica set, stateful set or replication controller";
         return Err(Failure::usage(message).help(help).into());
     }
+    let part = ResourceRef {
+        subresource: "scale".to_owned(),
+        ..place.clone()
+    };
+    write_scale(args, resources, &part).await?;
+    if args.written.output.chosen().is_some() {
+        let mut object = resources.get(place).await?.value().clone();
+        if let Some(replicas) = object
+            .pointer_mut("/spec/replicas")
+            .filter(|_| args.written.write.options().dry_run)
+        {
+            *replicas = args.replicas.into();
+        }
+        return Ok(Object::new(object)?);
+    }
+    // The user may have no other permission.
+    let metadata = json!({"name": place.name, "namespace": place.namespace});
+    Ok(Object::new(
+        json!({"apiVersion": api_version(resource), "kind": resource.kind, "metadata": metadata}),
+    )?)
+}
+
+async fn write_scale(args: &ScaleArgs, resources: &Resources, place: &ResourceRef) -> Result<()> {
     let options = args.written.write.options();
     let expected = args.current_replicas.filter(|expected| *expected >= 0);
     if expected.is_none() && args.resource_version.is_none() {
@@ -104,10 +129,10 @@ async fn scale(args: &ScaleArgs, resources: &Resources, selected: &Selected) -> 
         let patch = json!({"spec": {"replicas": args.replicas}});
         let item = resources.merge_patch(place, &patch, &options).await?;
         warn_all(&item.warnings);
-        return object_of(&item);
+        return Ok(());
     }
     let change = |live: &Object| {
-        let present = live.number("/spec/replicas").unwrap_or(1);
+        let present = live.number("/spec/replicas").unwrap_or(0);
         if let Some(expected) = expected.filter(|expected| *expected != present) {
             let message = format!("Expected replicas to be {expected}, was {present}");
             return Err(Failure::new(Exit::Conflict, message).into());
@@ -127,5 +152,5 @@ async fn scale(args: &ScaleArgs, resources: &Resources, selected: &Selected) -> 
     };
     let changed = resources.change(place, &options, change).await?;
     warn_all(&changed.warnings);
-    Ok(changed.object)
+    Ok(())
 }
