@@ -100,7 +100,11 @@ impl<'w> Affinity<'w> {
     /// Adds a pod to a node, or removes it if `amount` is -1.
     pub(super) fn note(&mut self, other: &Pod, place: usize, nodes: &Nodes, amount: i64) {
         let concerns = |term: &PodAffinityTerm| is_about(self.world, self.pod, term, other);
-        if !self.near.is_empty() && self.terms.near.iter().all(concerns) {
+        let has_domain = self
+            .near
+            .iter()
+            .any(|topology| nodes.domain(*topology, place).is_some());
+        if has_domain && self.terms.near.iter().all(concerns) {
             self.wanted_count += amount;
             for topology in &self.near {
                 self.wanted.add(*topology, place, nodes, amount);

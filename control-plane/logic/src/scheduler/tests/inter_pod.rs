@@ -130,6 +130,8 @@ fn required_affinity_needs_a_pod_in_the_domain() {
 #[test]
 fn the_first_of_a_group_needs_nobody_and_the_others_follow() {
     check(vec![], near(vec![term("p", "zone")]), Ok("a"));
+    let in_no_zone = app("default", "old", "p", "d", None);
+    check(vec![in_no_zone], near(vec![term("p", "zone")]), Ok("a"));
     let mut objects = nodes();
     objects.extend((0..4).map(|index| {
         let affinity = near(vec![term("p", "zone")]);
