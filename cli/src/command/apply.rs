@@ -225,7 +225,7 @@ impl<'s> Applier<'s> {
         loop {
             match self.attempt(&resource, &object, &document.place).await {
                 Err(error) if attempt < limits::CONFLICT_RETRIES && raced(&error) => attempt += 1,
-                Err(error) if self.force.force && is_immutable(&error) => {
+                Err(error) if self.force.force && self.write.dry_run == DryRun::None && is_immutable(&error) => {
                     return self.recreate(&resource, &object).await;
                 }
                 other => return other,

@@ -52,7 +52,7 @@ pub(crate) struct CreateArgs {
     #[arg(long, requires = "filename")]
     edit: bool,
     /// Send the manifest to this path of the API server, as it is
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", conflicts_with = "dry_run")]
     raw: Option<String>,
     #[command(flatten)]
     labels: LabelSelectorArgs,

@@ -182,7 +182,7 @@ pub(crate) struct DeleteArgs {
     #[arg(short = 'y', long, conflicts_with = "interactive")]
     yes: bool,
     /// Send the request to this path of the API server
-    #[arg(long, value_name = "PATH", conflicts_with_all = ["resources", "recursive"])]
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["resources", "recursive", "dry_run"])]
     raw: Option<String>,
     /// Delete at once, even if the node has not stopped the pod
     #[arg(long)]
@@ -241,7 +241,8 @@ struct Victim {
 
 pub(crate) async fn run(args: DeleteArgs, session: &Session) -> Result<()> {
     if let Some(path) = &args.raw {
-        return print_response(session, Method::DELETE, path, "").await;
+        let options = args.files.is_given().then(|| args.files.read_as_is()).transpose()?;
+        return print_response(session, Method::DELETE, path, options.unwrap_or_default()).await;
     }
     let grace_period_seconds = args.grace_period()?;
     let discovery = session.discovery().await?;

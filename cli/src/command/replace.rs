@@ -32,7 +32,7 @@ pub(crate) struct ReplaceArgs {
     #[arg(long)]
     force: bool,
     /// Send the manifest to this path of the API server, as it is
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", conflicts_with = "dry_run")]
     raw: Option<String>,
     /// Part of the object to replace, such as `status`
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
