@@ -17,6 +17,8 @@ use crate::session::Session;
 use crate::written::WrittenArgs;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
+/// Annotation whose value `false` protects an object from this command.
+const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 #[derive(Debug, Args)]
 #[command(
@@ -64,21 +66,29 @@ async fn reconcile(args: &ReconcileArgs, document: &Document, applier: &Applier<
     let Some(live) = resources.get_opt(&place).await? else {
         return create(&object, &resource, applier).await.map(Some);
     };
-    let role = |object: &Object| object.value().get("roleRef").cloned();
-    if !is_same_role(role(&live).as_ref(), role(&object).as_ref()) {
-        let mut wanted = object.clone();
-        if !args.remove_extra_subjects {
-            let subjects = joined(live.list("/subjects"), object.list("/subjects"));
-            wanted = Object::new(with(wanted.value(), "subjects", subjects))?;
-        }
+    if live.annotation(AUTO_UPDATE) == Some("false") {
+        warn(format!("{} is unchanged: it has {AUTO_UPDATE}=false", live.title()));
+        return Ok(Some(live));
+    }
+    if !is_same_role(live.value().get("roleRef"), object.value().get("roleRef")) {
+        // The subjects of the old role do not get the new one.
         if options.dry_run {
-            return Ok(Some(wanted));
+            return Ok(Some(object));
         }
+        applier.check_new(&resource, &object).await?;
         remove(resources, &resource, &live, &DeletionArgs::default()).await?;
-        return create(&wanted, &resource, applier).await.map(Some);
+        return create(&object, &resource, applier).await.map(Some);
     }
     let change = |live: &Object| {
         let mut wanted = live.value().clone();
+        for field in ["labels", "annotations"] {
+            for (key, value) in object.value()["metadata"][field].as_object().into_iter().flatten() {
+                let present = &mut wanted["metadata"][field][key];
+                if present.is_null() {
+                    present.clone_from(value);
+                }
+            }
+        }
         for (field, replaces) in [
             ("rules", args.remove_extra_permissions),
             ("subjects", args.remove_extra_subjects),
