@@ -145,6 +145,16 @@ pub enum ServerDirectoryError {
         /// Name of the server.
         name: String,
     },
+    /// The directory has a replica, but no identity.
+    #[error(
+        "{} has a server's data, but no {IDENTITY_FILE}; put that file back. If it is lost, move the whole directory aside, because it \
+         holds backups and their keys. Then join again, or run `trireme cluster restore OLD/backups --pki-dir OLD/pki`",
+        directory.display()
+    )]
+    LostIdentity {
+        /// The directory.
+        directory: PathBuf,
+    },
     /// Another server runs in the directory.
     #[error("the data directory is in use: another server runs in {}; stop that one first", directory.display())]
     InUse {
@@ -209,6 +219,14 @@ impl ServerDirectory {
                 server_dir.renew_certificate(environment)?;
             }
             return Ok(server_dir);
+        }
+        // A new identity would replace the keys of that replica and of its backups.
+        if !matches!(
+            trireme_store::Identity::read(&config.data_dir.join(STORE_DIR)),
+            Ok(None)
+        ) {
+            let directory = config.data_dir.clone();
+            return Err(ServerDirectoryError::LostIdentity { directory });
         }
         let addresses = Addresses::of(config, api_port);
         match &config.start {
