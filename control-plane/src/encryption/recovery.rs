@@ -221,6 +221,15 @@ impl Recovery {
         for _ in 0..RECOVERY_RECORD_ATTEMPTS_MAX {
             let (stored, revision) = self.read(Consistency::Linearizable).await?;
             let known = stored.as_ref().and_then(|record| self.key_in(record));
+            // After a restore without the old keys, the authority is new, too.
+            let is_own = |record: &RecoveryRecord| record.authority == authority.digest().to_string();
+            // A server without the file derives a key. A record with that one is the wrong one.
+            let is_right = |record: &RecoveryRecord| is_own(record) && !record.is_of(&ClusterKey::of(&authority));
+            if known.is_none() && stored.as_ref().is_some_and(is_right) {
+                let why =
+                    "this server has not the cluster's key; copy pki/cluster.key from another server, and restart it";
+                return Err(KvError::Encryption(why.to_owned()));
+            }
             let fetched_before = match (&stored, &known) {
                 (Some(record), Some(_)) => record.fetched_at_seconds,
                 _ => 0,
@@ -231,9 +240,7 @@ impl Recovery {
                 before => before,
             };
             let is_complete = stored.is_some_and(|record| {
-                record.key_id == key.id()
-                    && record.authority == authority.digest().to_string()
-                    && record.fetched_at_seconds == fetched_at_seconds
+                record.key_id == key.id() && is_own(&record) && record.fetched_at_seconds == fetched_at_seconds
             });
             if is_complete {
                 return Ok(key);

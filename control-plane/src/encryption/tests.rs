@@ -211,11 +211,13 @@ async fn only_the_right_recovery_key_opens_a_backup() {
         assert!(wrong.parse::<RecoveryKey>().is_err(), "{wrong}");
     }
 
-    // A new authority is sealed with the same key, and another cluster key needs a new one.
+    // A new authority is sealed with the same key, and a cluster with other keys needs a new one.
     let (second, other_key) = (create("c2"), ClusterKey::parse(&"08".repeat(32)).expect("a key"));
     assert_eq!(start(&second, cluster_key()).fetch().await.expect("fetched"), key);
     assert_eq!(record().await.open(&key).expect("opened").0.digest(), second.digest());
-    let newest = start(&second, other_key).fetch().await.expect("fetched");
+    let without_key = start(&second, other_key.clone()).ensure().await;
+    assert!(without_key.is_err() && record().await.open(&key).is_ok());
+    let newest = start(&create("c3"), other_key).fetch().await.expect("fetched");
     assert_ne!(newest, key);
     let refused = record().await.open(&key).expect_err("refused").to_string();
     assert!(
