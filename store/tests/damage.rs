@@ -6,7 +6,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use crate::support::{Cluster, count, get, put, read, write, write_fenced};
+use crate::support::proxy::{Proxies, Rule};
+use crate::support::{Cluster, Setup, count, get, put, read, write, write_fenced};
 use bytes::Bytes;
 use futures::StreamExt;
 use hyper_util::rt::TokioIo;
@@ -422,6 +423,28 @@ async fn no_removal_takes_the_quorum_away() {
         Err(MembershipError::Refused(_))
     ));
     write(&cluster.store(leader), put("/two", "x")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_voter_that_takes_no_entries_does_not_count_for_a_removal() {
+    const CONNECTION_BYTES: usize = 256 << 10;
+    let proxies = Proxies::new();
+    let connector = proxies.clone();
+    let setup = Setup {
+        network: Some(Arc::new(move |_| connector.clone())),
+        ..Setup::default()
+    };
+    let cluster = Cluster::start_as(3, setup).await;
+    let leader = cluster.wait_for_leader().await;
+    let stalled = cluster.follower(leader);
+    let healthy = (1..=3).find(|id| *id != leader && *id != stalled).unwrap();
+    // Questions and heartbeats have their own connections, and still pass.
+    let bytes = CONNECTION_BYTES as u64;
+    proxies.route(stalled).set(Rule::HoldAfter { bytes });
+    write(&cluster.store(leader), put("/large", "v".repeat(3 * CONNECTION_BYTES))).await;
+    let removed = cluster.store(leader).remove(healthy).await;
+    assert!(matches!(removed, Err(MembershipError::Refused(_))), "{removed:?}");
+    write(&cluster.store(leader), put("/still", "x")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -320,7 +320,7 @@ impl Node {
             }
             if Instant::now() >= deadline {
                 return Err(LeaderError::Refused(format!(
-                    "without server {removed} the cluster would lose its quorum: {} does not answer; \
+                    "without server {removed} the cluster would lose its quorum: {} does not answer or is behind; \
                      bring that one back or remove it first",
                     silent.join(", ")
                 )));
@@ -352,11 +352,13 @@ impl Node {
     }
 
     async fn takes_part_now(&self, member: &Member) -> bool {
-        let own = member.id == self.config.server_id;
-        own || self
-            .ask_condition(member)
-            .await
-            .is_some_and(|condition| condition.quarantine.is_empty())
+        if member.id == self.config.server_id {
+            return true;
+        }
+        let condition = self.ask_condition(member).await;
+        // A voter can answer and still take no entries, such as one that has returned to older data.
+        condition.is_some_and(|condition| condition.quarantine.is_empty())
+            && self.wait_until_caught_up(member.id, Duration::ZERO).await.is_ok()
     }
 
     async fn commit_change(&self, id: u64, change: ChangeMembers<u64, MemberNode>) -> Result<u64, LeaderError> {
