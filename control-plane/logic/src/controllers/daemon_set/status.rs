@@ -32,6 +32,12 @@ pub(super) fn report(
         conditions: stored.conditions.clone(),
         ..DaemonSetStatus::default()
     };
+    // The update also waits for pods that the status does not count.
+    for pod in places.iter().flat_map(|place| &place.pods) {
+        if let Availability::From(time) = pods::availability(pod, min_ready_seconds, now) {
+            outcome.requeue_at = times::earlier(outcome.requeue_at, Some(time));
+        }
+    }
     for place in places {
         let Some(pod) = place.pods.first() else {
             status.desired_number_scheduled += i32::from(place.fit == NodeFit::Runs);
@@ -44,11 +50,8 @@ pub(super) fn report(
         status.desired_number_scheduled += 1;
         status.current_number_scheduled += 1;
         status.number_ready += i32::from(pods::is_ready(pod));
-        match pods::availability(pod, min_ready_seconds, now) {
-            Availability::Available => status.number_available += 1,
-            Availability::From(time) => outcome.requeue_at = times::earlier(outcome.requeue_at, Some(time)),
-            Availability::NotReady => {}
-        }
+        status.number_available +=
+            i32::from(pods::availability(pod, min_ready_seconds, now) == Availability::Available);
         let hash = metadata_of(*pod).labels.get(POD_REVISION);
         status.updated_number_scheduled += i32::from(hash == Some(&revisions.hash));
     }

@@ -406,3 +406,13 @@ fn refused_pods_are_missing_in_the_status() {
     let status = status(&harness);
     assert_eq!((status.desired_number_scheduled, status.number_ready), (3, 1));
 }
+
+#[test]
+fn a_new_pod_that_breaks_its_node_stops_the_update() {
+    let mut harness = cluster(3, 1, |_| {});
+    change(&mut harness, |spec| set_image(spec, NEVER_READY));
+    let before = places(&harness);
+    let (broken, _) = before.iter().find(|(_, image)| image == NEVER_READY).unwrap();
+    set_taint(&mut harness, broken, Some("NoSchedule"));
+    assert_eq!(places(&harness), before);
+}

@@ -62,7 +62,10 @@ impl<'a> Plan<'a> {
     }
 
     fn replace(&mut self, most: usize) {
-        let mut unavailable = 0;
+        // A new pod that breaks its node gets the node a taint. It must still stop the update.
+        let tainted = self.places.iter().filter(|place| place.fit == NodeFit::Keeps);
+        let new_pods = tainted.filter_map(|place| self.pair(place).0);
+        let mut unavailable = new_pods.filter(|new| !self.is_available(new)).count();
         let mut candidates = Vec::new();
         let places = self.places.iter().filter(|place| place.fit == NodeFit::Runs);
         for pair in places.map(|place| self.pair(place)).collect::<Vec<_>>() {
