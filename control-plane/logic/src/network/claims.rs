@@ -209,6 +209,10 @@ impl Cluster<'_> {
 
     fn complete_addresses(&self, spec: &mut ServiceSpec, errors: &mut FieldErrors) {
         if !has_cluster_ip(spec) {
+            // The families of a headless service choose its endpoints.
+            if spec.cluster_ip == NO_CLUSTER_IP && !spec.selector.is_empty() {
+                self.choose_families(spec);
+            }
             return;
         }
         if spec.cluster_ips.is_empty() && !spec.cluster_ip.is_empty() {
@@ -249,7 +253,8 @@ impl Cluster<'_> {
     /// Families follow the policy and what the cluster has. The first one never changes once there is an address.
     fn choose_families(&self, spec: &mut ServiceSpec) {
         let configured: Vec<&str> = self.settings.service_ranges().iter().map(family_of).collect();
-        let is_untouched = spec.cluster_ips.is_empty() && spec.ip_families == ["IPv4"];
+        let has_address = spec.cluster_ips.iter().any(|address| address != NO_CLUSTER_IP);
+        let is_untouched = !has_address && spec.ip_families == ["IPv4"];
         if let (true, Some(first)) = (is_untouched && !configured.contains(&"IPv4"), configured.first()) {
             spec.ip_families = vec![(*first).to_owned()];
         }
@@ -571,6 +576,25 @@ mod tests {
                 &mut errors,
             );
             assert_eq!(errors.is_empty(), is_valid, "{range}");
+        }
+    }
+
+    #[test]
+    fn a_headless_service_has_the_families_of_the_cluster() {
+        for (ranges, policy, expected) in [
+            (&["fd00::/112"][..], "SingleStack", &["IPv6"][..]),
+            (&["10.0.0.0/24", "fd00::/112"], "PreferDualStack", &["IPv4", "IPv6"]),
+        ] {
+            let settings =
+                NetworkSettings::default().with_service_ranges(ranges.iter().map(|range| range.parse().unwrap()));
+            let mut service = service(&json!({"clusterIP": "None", "selector": {"a": "b"}, "ipFamilyPolicy": policy}));
+            complete(
+                &mut service,
+                None,
+                (&settings, &BTreeSet::new(), 1),
+                &mut FieldErrors::default(),
+            );
+            assert_eq!(service.spec.unwrap().ip_families, expected);
         }
     }
 }
