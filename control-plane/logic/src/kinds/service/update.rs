@@ -36,7 +36,8 @@ fn keep_given_out(new: &mut ServiceSpec, old: &ServiceSpec) {
             new.cluster_ips.clone_from(&old.cluster_ips);
         }
     }
-    if has_node_ports(old) && has_node_ports(new) {
+    let declines_ports = is_balanced(new) && new.allocate_load_balancer_node_ports == Some(false);
+    if has_node_ports(old) && has_node_ports(new) && !declines_ports {
         let named = node_ports(new);
         let before: BTreeMap<&str, i32> = old.ports.iter().map(|port| (&*port.name, port.node_port)).collect();
         for port in new.ports.iter_mut().filter(|port| port.node_port == 0) {

@@ -127,3 +127,11 @@ fn the_second_address_is_released_when_one_family_is_enough() {
     );
     assert_eq!((errors.as_str(), &spec["ipFamilies"]), ("", &json!(["IPv6"])));
 }
+
+#[test]
+fn a_load_balancer_can_release_its_node_ports() {
+    let old = service(&json!({"type": "LoadBalancer", "ports": [{"name": "http", "port": 80, "nodePort": 30080}]}));
+    let patch = json!({"allocateLoadBalancerNodePorts": false, "ports": [{"name": "http", "port": 80}]});
+    let (spec, errors) = patched(&*old, &patch);
+    assert_eq!((errors.as_str(), &spec["ports"][0]["nodePort"]), ("", &Value::Null));
+}
