@@ -100,7 +100,7 @@ impl<'w> Pass<'w> {
         match reserved.or_else(|| (!waits).then(smallest).flatten()) {
             Some(volume) => self.bind(volume),
             None if self.set_default_class() => {}
-            None if needs_node => self.await_pod(),
+            None if needs_node => self.await_pod(class),
             None => self.await_provisioner(class),
         }
     }
@@ -168,7 +168,7 @@ impl<'w> Pass<'w> {
 
     /// The scheduler chooses the node of the first pod, and with it that of the volume. A pod that was bound by hand has
     /// its node already.
-    fn await_pod(&mut self) {
+    fn await_pod(&mut self, class: Option<&StorageClass>) {
         let key = owners::key_of(self.claim);
         let (mut waiting, mut placed) = (Vec::new(), None);
         for pod in self.world.pods_using_claim(&key).filter(|pod| pods::is_active(pod)) {
@@ -178,7 +178,9 @@ impl<'w> Pass<'w> {
                 waiting.push(metadata_of(pod).name.as_str());
             }
         }
-        if let Some(node) = placed {
+        // The scheduler binds no existing volume to a claim with a selected node.
+        let is_provisioned = class.is_some_and(|class| class.provisioner != NO_PROVISIONER);
+        if let Some(node) = placed.filter(|_| is_provisioned) {
             return self.annotate(&[SELECTED_NODE], &node);
         }
         let (reason, message) = match waiting.as_slice() {
