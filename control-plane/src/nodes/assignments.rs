@@ -168,8 +168,10 @@ impl AssignmentSet {
             for (kind, name) in references_of(pod) {
                 let key = ObjectKey::new(&key.namespace, name);
                 match kind {
-                    ConfigurationKind::ConfigMap => set.add::<ConfigMap>(world, AssignedKind::ConfigMap, key),
-                    ConfigurationKind::Secret => set.add::<Secret>(world, AssignedKind::Secret, key),
+                    ConfigurationKind::ConfigMap => {
+                        set.add_configuration::<ConfigMap>(world, AssignedKind::ConfigMap, key);
+                    }
+                    ConfigurationKind::Secret => set.add_configuration::<Secret>(world, AssignedKind::Secret, key),
                 }
             }
             for volume in world
@@ -230,13 +232,27 @@ impl AssignmentSet {
                 *size += configuration_bytes(&**object);
             }
             if *size > bytes_max {
-                *object = withheld(*kind, key, bytes_max);
+                let reason = format!(
+                    "the ConfigMaps and Secrets that the namespace's pods on this node name are larger than {} MiB together",
+                    bytes_max >> 20
+                );
+                *object = withheld(*kind, key, reason);
             }
         }
     }
 
     fn add_volume(&mut self, world: &World, kind: AssignedKind, volume: &PersistentVolume) {
         self.add::<PersistentVolume>(world, kind, ObjectKey::new("", &metadata_of(volume).name));
+    }
+
+    /// Adds a ConfigMap or Secret. One that cannot be read is withheld: as a missing one, it would empty optional volumes.
+    fn add_configuration<K: Kind>(&mut self, world: &World, kind: AssignedKind, key: ObjectKey) {
+        if world.is_unreadable(&K::INFO, &key) {
+            let reason = format!("the server cannot read {} {key}", K::INFO.kind);
+            self.objects.insert((kind, key.clone()), withheld(kind, &key, reason));
+        } else {
+            self.add::<K>(world, kind, key);
+        }
     }
 
     /// Adds an object if it exists.
@@ -415,11 +431,7 @@ fn configuration_bytes(object: &dyn Object) -> usize {
 }
 
 /// Returns the substitute for a ConfigMap or Secret. It has no version, so the node gets the object again once that fits.
-fn withheld(kind: AssignedKind, key: &ObjectKey, bytes_max: usize) -> Arc<dyn Object> {
-    let reason = format!(
-        "the ConfigMaps and Secrets that the namespace's pods on this node name are larger than {} MiB together",
-        bytes_max >> 20
-    );
+fn withheld(kind: AssignedKind, key: &ObjectKey, reason: String) -> Arc<dyn Object> {
     let metadata = Some(ObjectMeta {
         namespace: key.namespace.clone(),
         name: key.name.clone(),
