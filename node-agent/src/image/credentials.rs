@@ -1,6 +1,6 @@
 //! Credentials for image registries, from a pod's pull secrets. Matches them to images as Kubernetes does.
 
-use super::reference::{normalise, repository_of};
+use super::reference::{repository_of, runtime_name};
 use base64::Engine as _;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
@@ -11,8 +11,8 @@ use trireme_proto::api::core::v1::Secret;
 
 /// Default registry, as Docker configurations name it.
 const DEFAULT_REGISTRY: &str = "index.docker.io";
-/// Hosts of the default registry in full image names.
-const DEFAULT_REGISTRY_HOSTS: [&str; 2] = ["docker.io", "index.docker.io"];
+/// Default registry, as the runtime names it.
+const DEFAULT_REGISTRY_HOST: &str = "docker.io";
 
 /// A user of a registry.
 #[derive(Clone, PartialEq, Eq)]
@@ -76,7 +76,9 @@ impl Keyring {
 
     /// Returns the credentials to try for an image, in order. If there are none, the image is pulled anonymously.
     pub(crate) fn of_image(&self, image: &str) -> Vec<&RegistryCredentials> {
-        let Ok(name) = normalise(image) else { return Vec::new() };
+        let Ok(name) = runtime_name(image) else {
+            return Vec::new();
+        };
         let repository = repository_of(&name);
         let matching = |is_wanted: &dyn Fn(&str) -> bool| -> Vec<&RegistryCredentials> {
             let mut entries: Vec<_> = self.entries.iter().filter(|(key, _)| is_wanted(key)).collect();
@@ -84,12 +86,12 @@ impl Keyring {
             entries.sort_by(|left, right| right.0.cmp(&left.0));
             entries.into_iter().map(|(_, credentials)| credentials).collect()
         };
-        let found = matching(&|key| matches(key, repository));
-        let host = repository.split('/').next().unwrap_or_default();
-        if found.is_empty() && DEFAULT_REGISTRY_HOSTS.contains(&host) {
-            return matching(&|key| key == DEFAULT_REGISTRY);
-        }
-        found
+        // A key can have either spelling of the default registry.
+        let path = repository
+            .split_once('/')
+            .filter(|(host, _)| *host == DEFAULT_REGISTRY_HOST);
+        let other = path.map(|(_, path)| format!("{DEFAULT_REGISTRY}/{path}"));
+        matching(&|key| matches(key, repository) || other.as_ref().is_some_and(|other| matches(key, other)))
     }
 }
 
@@ -191,6 +193,7 @@ mod tests {
             "registry.example.com": {"username": "all", "password": "1"},
             "https://registry.example.com/v2/team": {"auth": "dGVhbTpwOnc="},
             "*.example.org:5000": {"username": "wild", "password": "1"},
+            "docker.io/shop": {"username": "shop", "password": "1"},
             "https://index.docker.io/v1/": {"username": "hub", "password": "1"}
         }}"#;
         keyring.add(&secret(".dockerconfigjson", text)).unwrap();
@@ -210,6 +213,7 @@ mod tests {
             ("web", vec!["hub"]),
             ("team/web:1", vec!["hub"]),
             ("docker.io/team/web:1", vec!["hub"]),
+            ("index.docker.io/shop/web:1", vec!["hub", "shop"]),
             ("evil.com/registry.example.com/web", vec![]),
         ] {
             assert_eq!(users(image), expected, "{image}");

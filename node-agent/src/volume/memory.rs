@@ -89,7 +89,7 @@ pub(super) fn make(place: &Path, file_system: FileSystem) -> io::Result<()> {
         return Ok(());
     }
     let with = |kind: &str, size_bytes: i64, more: &str| {
-        let options = format!("size={size_bytes},mode=0777{more}");
+        let options = format!("size={size_bytes},mode=1777{more}");
         mount(Some(kind), place, Some(kind), MsFlags::empty(), Some(options.as_str()))
     };
     Ok(match file_system {
@@ -113,6 +113,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let place = directory.path().join("cache");
         make(&place, FileSystem::Tmpfs(1 << 20)).unwrap();
+        assert_eq!(place.metadata().unwrap().mode() & 0o7777, 0o1777);
         std::fs::write(place.join("file"), "kept").unwrap();
         make(&place, FileSystem::Tmpfs(1 << 20)).unwrap();
         assert_eq!(std::fs::read_to_string(place.join("file")).unwrap(), "kept");

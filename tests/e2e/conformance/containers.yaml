@@ -236,7 +236,7 @@ specs:
     sees: {"mode:~": "777"}
   - spec: EmptyDir volumes volume on tmpfs should have the correct mode
     volume: {emptyDir: {medium: Memory}}
-    sees: {"mode:~": "777", "type:~": tmpfs}
+    sees: {"mode:~": "1777", "type:~": tmpfs}
   - spec: EmptyDir volumes should support (root,0644,default)
     volume: {emptyDir: {}}
     sees: {"make:644:~/file": "644", "text:~/file": made}
