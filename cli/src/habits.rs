@@ -257,6 +257,10 @@ impl Adapted<'_> {
             }
             return Err(Failure::usage(format!("--{long} is not supported")).help(reason));
         }
+        if word == "--overwrite=false" && self.line.path == ["apply"] {
+            let help = "to keep the changes of others, use --server-side, which reports conflicts";
+            return Err(Failure::usage("--overwrite=false is not supported").help(help));
+        }
         let without_effect = WITHOUT_EFFECT.iter().find(|(option, _)| *option == long);
         if let (Some((_, has_value)), None) = (without_effect, known) {
             if *has_value {

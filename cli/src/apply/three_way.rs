@@ -98,7 +98,7 @@ impl Drift {
         }
     }
 
-    /// Merges item by item. The user's items come first, in the user's order, then the others.
+    /// Merges item by item. The user's items have the user's order, and the others keep their places among them.
     fn merge_items(self, field: &FieldSchema, original: &[Value], modified: &[Value], live: &[Value]) -> Vec<Value> {
         let key = |item: &Value| key_of(field, item);
         let find = |list: &[Value], wanted: &Option<String>| list.iter().find(|item| key(item) == *wanted).cloned();
@@ -123,11 +123,15 @@ impl Drift {
                 None => without_nulls(item),
             });
         }
-        for item in live {
+        let place_of = |item: &Value| live.iter().position(|other| key(other) == key(item));
+        let mut next = 0;
+        for (place, item) in live.iter().enumerate() {
             let item_key = key(item);
             let mine = find(original, &item_key).is_some() || find(modified, &item_key).is_some();
             if !mine {
-                result.push(item.clone());
+                let is_later = |other: &Value| place_of(other).is_some_and(|other| other > place);
+                next += result[next..].iter().take_while(|other| !is_later(other)).count();
+                result.insert(next, item.clone());
             }
         }
         result
@@ -168,9 +172,11 @@ fn key_of(field: &FieldSchema, item: &Value) -> Option<String> {
 }
 
 /// Removes the fields that the user does not set. They belong to another variant of the value, such as another strategy of a
-/// deployment.
+/// deployment. An empty value names no variant.
 fn retain_keys(mut merged: Value, wanted: &Value) -> Value {
-    if let Value::Object(fields) = &mut merged {
+    if let Value::Object(fields) = &mut merged
+        && wanted.as_object().is_some_and(|wanted| !wanted.is_empty())
+    {
         fields.retain(|name, _| wanted.get(name).is_some());
     }
     merged
@@ -369,7 +375,7 @@ mod tests {
             json!({"finalizers": ["a", "b"]}),
             json!({"finalizers": ["a"]}),
             json!({"finalizers": ["b", "other", "a"]}),
-            json!({"finalizers": ["a", "other"]}),
+            json!({"finalizers": ["other", "a"]}),
         );
     }
 
@@ -383,5 +389,17 @@ mod tests {
             merge(&object(&["a"]), &object(&["a"]), &object(&["a", "b"])),
             object(&["a"])
         );
+    }
+
+    #[test]
+    fn an_unchanged_manifest_keeps_what_others_added() {
+        let deployment = |strategy: Value, containers: &[&str]| {
+            let containers: Vec<Value> = containers.iter().map(|name| json!({"name": name})).collect();
+            let spec = json!({"strategy": strategy, "template": {"spec": {"initContainers": containers}}});
+            json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": spec})
+        };
+        let own = deployment(json!({}), &["a", "b"]);
+        let live = deployment(json!({"type": "Recreate"}), &["x", "y", "a", "z", "b", "w"]);
+        assert_eq!(merge(&own, &own, &live), live);
     }
 }
