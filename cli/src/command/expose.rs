@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
@@ -44,9 +46,9 @@ pub(crate) struct ExposeArgs {
     /// Port of the containers, as a number or name (default: that of the service)
     #[arg(long, value_name = "PORT")]
     target_port: Option<String>,
-    /// Protocol of the port
-    #[arg(long, default_value = "TCP")]
-    protocol: String,
+    /// Protocol of the ports (default: that of the object's port, or TCP)
+    #[arg(long)]
+    protocol: Option<String>,
     /// Name of the service (default: that of the object)
     #[arg(long)]
     name: Option<String>,
@@ -138,10 +140,22 @@ fn declared_ports(object: &Object) -> Vec<(u16, String)> {
 }
 
 fn service(object: &Object, args: &ExposeArgs) -> Result<Object, Failure> {
-    let ports = match args.port.as_slice() {
-        [] => declared_ports(object),
-        ports => ports.iter().map(|port| (*port, args.protocol.to_uppercase())).collect(),
+    let declared = declared_ports(object);
+    let of_number = |number: &u16| {
+        let found = declared.iter().find(|(declared, _)| declared == number);
+        found.cloned().unwrap_or_else(|| (*number, "TCP".to_owned()))
     };
+    let mut ports = match args.port.as_slice() {
+        [] => declared.clone(),
+        numbers => numbers.iter().map(of_number).collect(),
+    };
+    if let Some(given) = &args.protocol {
+        ports
+            .iter_mut()
+            .for_each(|(_, protocol)| *protocol = given.to_uppercase());
+        let mut seen = BTreeSet::new();
+        ports.retain(|port| seen.insert(port.clone()));
+    }
     if ports.is_empty() {
         let failure = Failure::usage("couldn't find port via --port flag or introspection");
         return Err(failure.help(format!(
@@ -230,6 +244,9 @@ mod tests {
                 "ports": [{"port": 80, "protocol": "TCP", "targetPort": "web"}],
             })
         );
+        for line in ["--port 53", "--protocol UDP"] {
+            assert_eq!(check(deployment.clone(), line).unwrap()["ports"][0]["protocol"], "UDP");
+        }
         assert_eq!(
             check(deployment, "").unwrap()["ports"],
             json!([

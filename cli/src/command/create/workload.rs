@@ -36,7 +36,7 @@ pub(super) struct JobArgs {
     #[arg(long)]
     image: Option<String>,
     /// The cron job to run now
-    #[arg(long, value_name = "cronjob/NAME", conflicts_with = "image")]
+    #[arg(long, value_name = "cronjob/NAME", conflicts_with_all = ["image", "command"])]
     from: Option<String>,
     /// Command to run instead of the image's own
     #[arg(last = true)]
