@@ -1,5 +1,8 @@
 //! Stops a local cluster: first the agents, then their pods, then the servers.
 
+use std::fs::DirEntry;
+use std::path::PathBuf;
+
 use anyhow::{Context, Result};
 use trireme_logic::human::shell_word;
 use trireme_node_agent::AgentConfig;
@@ -38,7 +41,7 @@ pub(crate) async fn down(layout: &Layout, wipe: bool) -> Result<()> {
         return Err(pods_left(layout, &left, wipe).into());
     }
     if wipe {
-        delete(layout)?;
+        delete(layout, &[servers, agents].concat())?;
         progress.step(format!("the data in {} is deleted", layout.root().display()));
     }
     Ok(())
@@ -108,12 +111,20 @@ async fn end_pods(layout: &Layout, plan: &Plan, name: &str, progress: &Progress)
 }
 
 /// Deletes the files that `up` created, and the directory if it is then empty. Continues after an error.
-fn delete(layout: &Layout) -> Result<()> {
+fn delete(layout: &Layout, processes: &[&str]) -> Result<()> {
     let folders = ["servers", "agents", "logs", "run"].map(|name| layout.root().join(name));
     // Delete the plan last: without it, a second `down --wipe` would find nothing to delete.
     let files = [layout.kubeconfig(), layout.etcd_endpoints()];
     let mut failures = Vec::new();
-    for path in folders.iter().chain(&files) {
+    // The user can have folders with these names, too.
+    let is_ours = |entry: &DirEntry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let stem = name.split('.').next().unwrap_or_default();
+        stem == "lock" || processes.contains(&stem) || entry.path().join("server.json").exists()
+    };
+    let entries = folders.iter().flat_map(std::fs::read_dir).flatten().flatten();
+    let entries: Vec<PathBuf> = entries.filter(is_ours).map(|entry| entry.path()).collect();
+    for path in entries.iter().chain(&files) {
         if let Err(error) = delete_data(path) {
             failures.push(format!("{}: {error}", path.display()));
         }
@@ -123,8 +134,10 @@ fn delete(layout: &Layout) -> Result<()> {
     }
     let plan = layout.plan();
     std::fs::remove_file(&plan).with_context(|| format!("cannot delete {}", plan.display()))?;
-    // The directory may contain the user's own files.
-    let _ = std::fs::remove_dir(layout.root());
+    for folder in folders.iter().map(PathBuf::as_path).chain([layout.root()]) {
+        // It may contain the user's own files.
+        let _ = std::fs::remove_dir(folder);
+    }
     Ok(())
 }
 
@@ -171,12 +184,13 @@ mod tests {
         for ours in [layout.kubeconfig(), layout.plan(), layout.etcd_endpoints()] {
             std::fs::write(ours, "ours").unwrap();
         }
-        std::fs::write(directory.path().join("notes"), "mine").unwrap();
-        delete(&layout).unwrap();
+        std::fs::write(layout.log("notes"), "mine").unwrap();
+        std::fs::write(layout.pid("node-1"), "ours").unwrap();
+        delete(&layout, &["node-1"]).unwrap();
         let left: Vec<_> = std::fs::read_dir(directory.path())
             .unwrap()
             .map(|e| e.unwrap().file_name())
             .collect();
-        assert_eq!(left, ["notes"]);
+        assert_eq!(left, ["logs"]);
     }
 }
