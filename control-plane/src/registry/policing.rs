@@ -16,7 +16,10 @@ use trireme_logic::{
     webhooks::Reinvocations,
 };
 use trireme_proto::{
-    api::{admissionregistration::v1::ParamKind, meta::v1::LabelSelector},
+    api::{
+        admissionregistration::v1::ParamKind,
+        meta::v1::{LabelSelector, ObjectMeta},
+    },
     schema,
 };
 use trireme_store::kv::{Consistency, KeyRange, RangePages};
@@ -70,7 +73,12 @@ impl Reviewer<'_> {
             return Ok(false);
         }
         let (invocations, problems) = self
-            .invocations(policies, |policy| &policy.frame, Some(&**object), old)
+            .invocations(
+                policies,
+                |policy| &policy.frame,
+                Some(object.metadata()),
+                old.map(Object::metadata),
+            )
             .await?;
         let problems = problems.into_iter().filter(|problem| !problem.frame.ignores_failures);
         let mut complaints: Vec<_> = problems
@@ -96,7 +104,7 @@ impl Reviewer<'_> {
         match complaints.first() {
             None => Ok(has_changed),
             Some(first) => {
-                let (info, name) = (self.versions[0].info(), name_of(Some(&**object), &self.key));
+                let (info, name) = (self.versions[0].info(), name_of(Some(object.metadata()), &self.key));
                 let status = refusal(info, &name, &first.message, &complaints, Some(FORBIDDEN));
                 Err(ApiError::denied(status))
             }
@@ -161,8 +169,8 @@ impl Reviewer<'_> {
     /// As [`apply_policies`](Self::apply_policies).
     pub(super) async fn check_policies<'s>(
         &self,
-        object: Option<&dyn Object>,
-        old: Option<&dyn Object>,
+        object: Option<&ObjectMeta>,
+        old: Option<&ObjectMeta>,
         show: impl Fn(usize) -> BoxFuture<'s, Result<Shown, ApiError>> + Send + Sync,
     ) -> Result<(), ApiError> {
         let policies = &self.rules.policies.validating;
@@ -212,8 +220,8 @@ impl Reviewer<'_> {
         &self,
         policies: &'p [Bound<P>],
         frame_of: impl Fn(&'p P) -> &'p Frame + Sync,
-        object: Option<&dyn Object>,
-        old: Option<&dyn Object>,
+        object: Option<&ObjectMeta>,
+        old: Option<&ObjectMeta>,
     ) -> Result<(Vec<Invocation<'p, P>>, Vec<Problem<'p>>), ApiError> {
         let (mut invocations, mut problems) = (Vec::new(), Vec::new());
         for (number, bound) in policies.iter().enumerate() {
@@ -378,8 +386,7 @@ fn complaint(policy: &Frame, binding: Option<&Binding>, why: &str, reason: &str)
 }
 
 /// Returns the name of an object for messages. A new one need not have one yet.
-fn name_of(object: Option<&dyn Object>, key: &ObjectKey) -> String {
-    let metadata = object.map(Object::metadata);
+fn name_of(metadata: Option<&ObjectMeta>, key: &ObjectKey) -> String {
     let names = metadata.map(|metadata| [&metadata.name, &metadata.generate_name]);
     let mut names = std::iter::once(&key.name).chain(names.into_iter().flatten());
     names

@@ -25,6 +25,7 @@ use trireme_logic::{
 };
 use trireme_proto::api::{
     admissionregistration::v1::MatchResources, authentication::v1::UserInfo, autoscaling::v1::Scale,
+    meta::v1::ObjectMeta,
 };
 
 use super::{Registry, admission_rules::Rules, scale::writable_scale_of};
@@ -113,7 +114,9 @@ impl Reviewer<'_> {
                 if round > 0 && !calls.is_due(index) {
                     continue;
                 }
-                let Some(position) = self.selects(&hook.criteria, Some(&*object), old)? else {
+                let Some(position) =
+                    self.selects(&hook.criteria, Some(object.metadata()), old.map(Object::metadata))?
+                else {
                     continue;
                 };
                 let shown = self.shown(position, Some(&*object), old).await?;
@@ -147,12 +150,15 @@ impl Reviewer<'_> {
     /// # Errors
     /// As [`mutate`](Self::mutate).
     pub(super) async fn validate(&self, object: Option<&dyn Object>, old: Option<&dyn Object>) -> Result<(), ApiError> {
-        self.check_policies(object, old, |position| self.shown(position, object, old).boxed())
-            .await?;
+        let [metadata, old_metadata] = [object, old].map(|object| object.map(Object::metadata));
+        self.check_policies(metadata, old_metadata, |position| {
+            self.shown(position, object, old).boxed()
+        })
+        .await?;
         let mut selected = Vec::new();
         let mut shown = BTreeMap::new();
         for (index, hook) in self.rules.webhooks.validating.iter().enumerate() {
-            if let Some(position) = self.selects(&hook.criteria, object, old)? {
+            if let Some(position) = self.selects(&hook.criteria, metadata, old_metadata)? {
                 if let Entry::Vacant(entry) = shown.entry(position) {
                     entry.insert(self.shown(position, object, old).await?);
                 }
@@ -172,7 +178,7 @@ impl Reviewer<'_> {
     /// As [`mutate`](Self::mutate).
     pub(super) async fn review_deletion(&self, old: &dyn Object) -> Result<(), ApiError> {
         for (index, hook) in self.rules.webhooks.mutating.iter().enumerate() {
-            if let Some(position) = self.selects(&hook.criteria, None, Some(old))? {
+            if let Some(position) = self.selects(&hook.criteria, None, Some(old.metadata()))? {
                 let shown = self.shown(position, None, Some(old)).await?;
                 let verdict = self.ask(hook, true, &shown, (0, index)).await?;
                 refuse_patch(hook, verdict)?;
@@ -193,8 +199,10 @@ impl Reviewer<'_> {
             object: object.clone(),
             old_object: Value::Null,
         };
+        // The options of a connection have no metadata, so no selector of objects matches them.
+        let metadata_in = |order: &Value| serde_json::from_value::<ObjectMeta>(order.get("metadata")?.clone()).ok();
         for (index, hook) in self.rules.webhooks.mutating.iter().enumerate() {
-            if let Some(position) = self.selects(&hook.criteria, None, None)? {
+            if let Some(position) = self.selects(&hook.criteria, metadata_in(&order).as_ref(), None)? {
                 let verdict = self.ask(hook, true, &shown(&order, position), (0, index)).await?;
                 if self.operation == Operation::Connect {
                     refuse_patch(hook, verdict)?;
@@ -203,11 +211,13 @@ impl Reviewer<'_> {
                 }
             }
         }
-        self.check_policies(None, None, |position| ready(Ok(shown(&order, position))).boxed())
-            .await?;
+        self.check_policies(metadata_in(&order).as_ref(), None, |position| {
+            ready(Ok(shown(&order, position))).boxed()
+        })
+        .await?;
         let mut calls = Vec::new();
         for (index, hook) in self.rules.webhooks.validating.iter().enumerate() {
-            if let Some(position) = self.selects(&hook.criteria, None, None)? {
+            if let Some(position) = self.selects(&hook.criteria, metadata_in(&order).as_ref(), None)? {
                 calls.push((hook, shown(&order, position), (0, index)));
             }
         }
@@ -225,10 +235,10 @@ impl Reviewer<'_> {
     pub(super) fn selects(
         &self,
         criteria: &MatchResources,
-        object: Option<&dyn Object>,
-        old: Option<&dyn Object>,
+        object: Option<&ObjectMeta>,
+        old: Option<&ObjectMeta>,
     ) -> Result<Option<usize>, ApiError> {
-        let object_labels = [object, old].map(|object| object.map(|object| &object.metadata().labels));
+        let object_labels = [object, old].map(|meta| meta.map(|meta| &meta.labels));
         let is_namespace = self.resources[0].is_namespaces() && self.part == Subresource::None;
         // A new namespace is not stored yet, and a changed one has other labels.
         let own_labels = object_labels[0].filter(|_| is_namespace);

@@ -109,6 +109,7 @@ async fn a_policy_sees_the_names_in_the_path() {
     let mut rules = new_pods();
     rules["resourceRules"][0]["resources"] = json!(["pods", "pods/eviction"]);
     rules["resourceRules"][0]["resourceNames"] = json!(["db"]);
+    rules["objectSelector"] = json!({"matchExpressions": [{"key": "exempt", "operator": "DoesNotExist"}]});
     let policy: ValidatingAdmissionPolicy = serde_json::from_value(json!({"metadata": {"name": "names"}, "spec": {
         "matchConstraints": rules,
         "failurePolicy": "Ignore",
