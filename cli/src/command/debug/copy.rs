@@ -115,25 +115,25 @@ fn json_fields(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
         .map(|(field, value)| (field.as_str(), value))
 }
 
-/// Returns a pod that runs on a node, and sees its files below /host, its processes and its network.
-pub(super) fn on_node(node: &str, namespace: &str, mut debugger: Value) -> Result<Object> {
-    debugger["volumeMounts"] = json!([{"name": "host-root", "mountPath": "/host"}]);
-    let pod = json!({
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": {"generateName": format!("node-debugger-{node}-"), "namespace": namespace},
-        "spec": {
-            "containers": [debugger],
-            "hostIPC": true,
-            "hostNetwork": true,
-            "hostPID": true,
-            "nodeName": node,
-            "restartPolicy": "Never",
-            "tolerations": [{"operator": "Exists"}],
-            "volumes": [{"name": "host-root", "hostPath": {"path": "/"}}],
-        },
+/// Returns a pod that runs on a node. With `sees_host`, it sees the node's files below /host, its processes and its network.
+pub(super) fn on_node(node: &str, namespace: &str, debugger: &Value, sees_host: bool) -> Result<Object> {
+    let mut spec = json!({
+        "containers": [debugger],
+        "nodeName": node,
+        "restartPolicy": "Never",
+        "tolerations": [{"operator": "Exists"}],
     });
-    Ok(Object::new(pod)?)
+    if sees_host {
+        for namespace in ["hostIPC", "hostNetwork", "hostPID"] {
+            spec[namespace] = true.into();
+        }
+        spec["volumes"] = json!([{"name": "host-root", "hostPath": {"path": "/"}}]);
+        spec["containers"][0]["volumeMounts"] = json!([{"name": "host-root", "mountPath": "/host"}]);
+    }
+    let metadata = json!({"generateName": format!("node-debugger-{node}-"), "namespace": namespace});
+    Ok(Object::new(
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}),
+    )?)
 }
 
 #[cfg(test)]

@@ -217,7 +217,9 @@ async fn start(
             .await?;
         let name = named("debugger");
         let debugger = args.debugger(&name, streams)?;
-        return Ok((create(on_node(node.name(), &session.namespace, debugger)?).await?, name));
+        let sees_host = !matches!(args.profile, Profile::Baseline | Profile::Restricted);
+        let pod = on_node(node.name(), &session.namespace, &debugger, sees_host)?;
+        return Ok((create(pod).await?, name));
     }
     let pod = pods::find(&target, false, discovery, session).await?;
     if args.copy.copy_to.is_empty() {
