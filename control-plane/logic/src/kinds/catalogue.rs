@@ -114,7 +114,10 @@ impl Catalogue {
             let info = known?.versions.stored().info();
             let mut next = self.clone();
             next.custom.remove(&(info.group, info.plural));
-            next.gone.insert((info.group, info.kind));
+            // A definition that is not served keeps its objects.
+            if definition.is_none() {
+                next.gone.insert((info.group, info.kind));
+            }
             return Some(next);
         };
         let is_terminating = owners::is_terminating(definition);
@@ -224,9 +227,9 @@ impl Catalogue {
         })
     }
 
-    /// True if the kind existed and its definition was deleted.
+    /// True if the kind existed, its definition was deleted, and no other API server can have taken it over.
     pub fn is_gone(&self, group: &str, kind: &str) -> bool {
-        self.gone.contains(&(group, kind))
+        self.gone.contains(&(group, kind)) && self.aggregated.values().all(|api| api.spec.group != group)
     }
 
     /// Parses the storage key of an object. Returns `None` if it is not the key of an object of these kinds.
@@ -295,6 +298,12 @@ mod tests {
         );
         let gone = serving.after(name, None).expect("a change");
         assert!(gone.by_kind("example.com", "Widget").is_none() && gone.is_gone("example.com", "Widget"));
+        let service = serde_json::json!({"spec": {"group": "example.com", "version": "v1", "service": {"namespace": "a", "name": "b"}}});
+        let service: ApiService = serde_json::from_value(service).expect("an APIService");
+        let moved = gone.after_service("v1.example.com", Some(&service)).expect("a change");
+        assert!(!moved.is_gone("example.com", "Widget"));
+        let unserved = serving.after(name, Some(&CustomResourceDefinition::default()));
+        assert!(!unserved.expect("a change").is_gone("example.com", "Widget"));
     }
 
     #[test]
