@@ -59,8 +59,9 @@ impl AggregatedServers {
         let page = format!("{path}?limit={AGGREGATED_DELETIONS_PER_ROUND}");
         let list = self.unless_absent(api, user, Method::GET, &page).await?;
         let items = list["items"].as_array().map(Vec::as_slice).unwrap_or_default();
-        if !items.is_empty() && has_verb(resource, "deletecollection") {
-            self.unless_absent(api, user, Method::DELETE, &path).await?;
+        // A server can list the verb and still refuse it.
+        let is_offered = !items.is_empty() && has_verb(resource, "deletecollection");
+        if is_offered && !self.unless_absent(api, user, Method::DELETE, &path).await?.is_null() {
             return Ok(false);
         }
         for item in items.iter().take(AGGREGATED_DELETIONS_PER_ROUND) {

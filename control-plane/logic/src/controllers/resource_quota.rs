@@ -53,10 +53,7 @@ impl Controller for ResourceQuotaController {
     }
 
     fn reconcile(&self, world: &World, key: &ObjectKey, context: &Context) -> Outcome {
-        let Some(quota) = world
-            .get::<ResourceQuota>(key)
-            .filter(|quota| !owners::is_terminating(*quota))
-        else {
+        let Some(quota) = world.get::<ResourceQuota>(key) else {
             return Outcome::default();
         };
         let namespace = metadata_of(quota).namespace.as_str();
