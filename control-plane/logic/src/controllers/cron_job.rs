@@ -158,15 +158,15 @@ impl Pass<'_> {
             return;
         };
         let now = self.now.seconds;
-        let Some(next) = schedule.next_after(now, &zone) else {
+        let since = self.last_run(&schedule);
+        let scheduled = schedule.last_between(since, now, &zone);
+        // An interval counts from its last time, not from now.
+        let Some(next) = schedule.next_after(scheduled.unwrap_or(since), &zone) else {
             let message = format!("invalid schedule: {} : it has no time in the next years", spec.schedule);
             return self.tell(EventType::Warning, "InvalidSchedule", message);
         };
         self.requeue_at(next);
-        let since = self.last_run();
-        let Some(scheduled) = schedule.last_between(since, now, &zone) else {
-            return;
-        };
+        let Some(scheduled) = scheduled else { return };
         if spec
             .starting_deadline_seconds
             .is_some_and(|seconds| scheduled.saturating_add(seconds) < now)
@@ -251,13 +251,16 @@ impl Pass<'_> {
 
     /// Returns the time after which runs are missing: the last run or the last change of the schedule. A time in the
     /// future was recorded before the clock was set back.
-    fn last_run(&self) -> i64 {
+    fn last_run(&self, schedule: &Schedule) -> i64 {
         let meta = metadata_of(self.cron);
-        let changed = meta.managed_fields.iter().filter_map(|entry| entry.time);
+        let latest = self.now.seconds.saturating_add(CLOCK_DIFFERENCE_SECONDS);
+        // The time is that of any change by the schedule's manager. Frequent ones must not restart an interval.
+        let counts = |time: &Time| time.seconds <= latest && matches!(schedule, Schedule::At(_));
+        let changed = meta.managed_fields.iter().filter_map(|entry| entry.time).filter(counts);
         let last = self.status.last_schedule_time.or(meta.creation_timestamp);
         let last = changed.fold(last, |last, time| times::later(last, Some(time)));
         let last = last.unwrap_or(self.now).seconds;
-        if last > self.now.seconds.saturating_add(CLOCK_DIFFERENCE_SECONDS) {
+        if last > latest {
             return self.now.seconds - CLOCK_DIFFERENCE_SECONDS;
         }
         last

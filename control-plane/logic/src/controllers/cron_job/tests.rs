@@ -229,3 +229,17 @@ fn interrupted_passes_start_no_further_jobs() {
         assert_eq!(run(seed, true), expected, "seed {seed}");
     }
 }
+
+#[test]
+fn a_reconcile_does_not_move_an_interval() {
+    let mut harness = Harness::with(vec![Box::new(CronJobController)], 7);
+    create(&mut harness, |spec| {
+        (spec.schedule, spec.starting_deadline_seconds) = ("@every 10m".into(), Some(10));
+    });
+    harness.pass_seconds(120);
+    harness.change::<CronJob>("default", "tick", |cron| {
+        cron.spec.as_mut().unwrap().failed_jobs_history_limit = Some(5);
+    });
+    harness.pass_seconds(28 * 60);
+    assert_eq!(created(&harness), 3);
+}
