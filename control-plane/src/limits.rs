@@ -542,6 +542,9 @@ pub const REVIEW_AUDIENCES_MAX: usize = 32;
 /// Maximum size of a request for the documentation of a field, in bytes.
 pub const EXPLAIN_REQUEST_MAX_BYTES: usize = 1 << 10;
 
+/// Time in which the leader asks for all metrics of autoscalers. The others fail, because decisions use the last round's values meanwhile.
+pub const AUTOSCALER_METRICS_ROUND_MAX: Duration = Duration::from_secs(20);
+
 /// Number of metrics that are asked for at the same time.
 pub const AUTOSCALER_METRICS_CONCURRENT: usize = 16;
 
