@@ -545,6 +545,12 @@ pub const EXPLAIN_REQUEST_MAX_BYTES: usize = 1 << 10;
 /// Time in which the leader asks for all metrics of autoscalers. The others fail, because decisions use the last round's values meanwhile.
 pub const AUTOSCALER_METRICS_ROUND_MAX: Duration = Duration::from_secs(20);
 
+/// Time that a write waits for the first count of a quota, before it is refused.
+pub const QUOTA_COUNT_WAIT: Duration = Duration::from_secs(2);
+
+/// Interval at which such a write reads the quota again.
+pub const QUOTA_COUNT_POLL: Duration = Duration::from_millis(20);
+
 /// Number of metrics that are asked for at the same time.
 pub const AUTOSCALER_METRICS_CONCURRENT: usize = 16;
 

@@ -5,6 +5,7 @@
 //! not contend for one quota.
 
 use bytes::Bytes;
+use tokio::time::{Instant, sleep};
 use trireme_logic::{admission::usage_of, object::Object};
 use trireme_proto::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use trireme_store::kv::Txn;
@@ -12,9 +13,10 @@ use trireme_store::kv::Txn;
 use super::{Registry, at_revision, object_range, policy::Accounts, put, stored::encode};
 use crate::{
     admission::{
-        admit::{Charge, charge_quotas},
+        admit::{AdmissionContext, Charge, charge_quotas},
         ops_of,
     },
+    limits::{QUOTA_COUNT_POLL, QUOTA_COUNT_WAIT},
     status::ApiError,
 };
 
@@ -40,9 +42,36 @@ impl Registry {
                 return Ok(charges);
             }
         }
-        let context = self.policies.read(namespace, &Accounts::None).await?;
+        let counted_by = Instant::now() + QUOTA_COUNT_WAIT;
+        let context = self.read_counted(namespace, &Accounts::None, counted_by).await?;
         charge_quotas(Some(old), new, &context)
     }
+
+    /// Reads the present policies of a namespace. Waits up to `deadline` for the first count of a quota: charts create a quota
+    /// and its objects at once, and clients do not repeat a refused request.
+    pub(super) async fn read_counted(
+        &self,
+        namespace: &str,
+        accounts: &Accounts,
+        deadline: Instant,
+    ) -> Result<AdmissionContext, ApiError> {
+        loop {
+            let context = self.policies.read(namespace, accounts).await?;
+            if !has_uncounted_quota(&context) || Instant::now() >= deadline {
+                return Ok(context);
+            }
+            sleep(QUOTA_COUNT_POLL).await;
+        }
+    }
+}
+
+/// Returns true if the controller has not seen all resources of a quota yet.
+pub(super) fn has_uncounted_quota(context: &AdmissionContext) -> bool {
+    context.quotas.iter().any(|state| {
+        let counted = state.quota.status.as_ref().map(|status| &status.hard);
+        let mut wanted = state.quota.spec.iter().flat_map(|spec| spec.hard.keys());
+        wanted.any(|name| !counted.is_some_and(|counted| counted.contains_key(name)))
+    })
 }
 
 /// Returns true if the change can increase the use of a quota.

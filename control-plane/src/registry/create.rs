@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 use trireme_logic::{
     admission::{Operation, limit_range_checks},
     kinds,
@@ -20,8 +21,16 @@ use trireme_store::kv::{
 };
 
 use super::{
-    Registry, Stored, at_revision, charge::add_charges, claims::add_claims, conversion::is_converted_for_store,
-    object_range, own_writes::require_own_record, policy::Accounts, put, reviewer::Reviewer, stored::encode,
+    Registry, Stored, at_revision,
+    charge::{add_charges, has_uncounted_quota},
+    claims::add_claims,
+    conversion::is_converted_for_store,
+    object_range,
+    own_writes::require_own_record,
+    policy::Accounts,
+    put,
+    reviewer::Reviewer,
+    stored::encode,
     working_memory,
 };
 use crate::{
@@ -71,7 +80,7 @@ impl Registry {
         decoded: Decoded,
         dry_run: bool,
     ) -> Result<Stored, ApiError> {
-        let info = decoded.object().info();
+        let (info, counted_by) = (decoded.object().info(), Instant::now() + limits::QUOTA_COUNT_WAIT);
         let namespace = namespace_of(permit, &decoded);
         self.require_own_write(permit, decoded.object()).await?;
         let mut context = self.policies.context(&namespace).await?;
@@ -118,8 +127,8 @@ impl Registry {
                 Ok(admitted) => admitted,
                 Err(NotAdmitted {
                     decoded: Some(refused), ..
-                }) if !certain => {
-                    context = self.policies.read(&namespace, &accounts).await?;
+                }) if !certain || (has_uncounted_quota(&context) && Instant::now() < counted_by) => {
+                    context = self.read_counted(&namespace, &accounts, counted_by).await?;
                     (certain, decoded) = (true, refused);
                     continue;
                 }

@@ -215,3 +215,18 @@ async fn a_read_for_admission_has_only_the_account_of_the_pod() {
     assert_eq!(context.service_accounts.keys().collect::<Vec<_>>(), ["robot"]);
     assert_eq!(Accounts::of(&Service::default()), Accounts::None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_create_waits_for_the_first_count_of_a_quota() {
+    let harness = Harness::new().await;
+    let quota = serde_json::json!({"metadata": mk_meta("few"), "spec": {"hard": {"pods": "1"}}});
+    let quota: ResourceQuota = serde_json::from_value(quota).expect("a quota");
+    harness.create(quota).await.expect("created");
+    assert_eq!(reason(harness.create(mk_pod("web")).await), Reason::Forbidden);
+    let counted = async {
+        tokio::time::sleep(crate::limits::QUOTA_COUNT_WAIT / 2).await;
+        sum_up_pods(&harness, "1", "0").await;
+    };
+    let (created, ()) = tokio::join!(harness.create(mk_pod("web")), counted);
+    created.expect("created");
+}
