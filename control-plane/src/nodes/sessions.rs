@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// A chunk of a log, or the reason why the log cannot be read.
-pub(crate) type LogFrame = Result<Bytes, String>;
+pub(crate) type LogFrame = Result<Bytes, ApiError>;
 
 /// Frames from an agent, or the reason why it opens no stream.
 pub(crate) type AgentFrames = Result<BoxStream<'static, Result<StreamFrame, Status>>, String>;

@@ -224,17 +224,14 @@ fn chunks(node: String, mut frames: mpsc::Receiver<LogFrame>) -> BoxStream<'stat
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
         let mut next = within_deadline(frames.recv()).await.unwrap_or_else(|| {
-            Some(Err(format!(
+            Some(Err(ApiError::bad_request(format!(
                 "node {node:?} did not answer within {} s",
                 LOG_ANSWER_DEADLINE.as_secs()
-            )))
+            ))))
         });
         while let Some(frame) = next {
             let failed = frame.is_err();
-            let chunk = match frame {
-                Ok(data) => Ok(LogsChunk { data }),
-                Err(why) => Err(ApiError::bad_request(why)),
-            };
+            let chunk = frame.map(|data| LogsChunk { data });
             if sender.send(chunk).await.is_err() || failed {
                 return;
             }

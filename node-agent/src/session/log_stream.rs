@@ -68,6 +68,7 @@ async fn read(mut job: LogJob, frames: mpsc::Sender<v1::SendLogsRequest>) {
     let first = v1::SendLogsRequest {
         request_id: job.request_id.clone(),
         error: opened.as_ref().err().cloned().unwrap_or_default(),
+        announces_end: true,
         ..Default::default()
     };
     if frames.send(first).await.is_err() {
@@ -84,7 +85,14 @@ async fn read(mut job: LogJob, frames: mpsc::Sender<v1::SendLogsRequest>) {
             .as_ref()
             .is_some_and(|run| job.running.borrow_and_update().contains(run));
         match reader.next().await {
-            Ok(data) if data.is_empty() && !goes_on => return,
+            Ok(data) if data.is_empty() && !goes_on => {
+                let last = v1::SendLogsRequest {
+                    end: true,
+                    ..Default::default()
+                };
+                let _ = frames.send(last).await;
+                return;
+            }
             Ok(data) if data.is_empty() => {
                 tokio::select! {
                     () = frames.closed() => return,

@@ -259,7 +259,7 @@ impl NodeAgent for NodeAgentService {
                 .sessions
                 .take_log_request(permit.require_node()?, &first.request_id);
             let user = user.ok_or_else(|| ApiError::not_found_other("no client waits for this log any more"))?;
-            forward_log(futures::stream::iter([Ok(first)]).chain(frames), &user).await?;
+            forward_log(futures::stream::iter([Ok(first)]).chain(frames), &user).await;
         }
         Ok(Response::new(SendLogsResponse {}))
     }
@@ -880,20 +880,29 @@ fn frame_of_one(revision: Revision, object: AssignedObject) -> Result<Bytes, Api
 async fn forward_log(
     mut frames: impl Stream<Item = Result<SendLogsRequest, Status>> + Unpin,
     user: &mpsc::Sender<LogFrame>,
-) -> Result<(), Status> {
+) {
+    let mut has_end = false;
     loop {
         let frame = tokio::select! {
-            frame = frames.next() => frame.transpose()?,
-            () = user.closed() => None,
+            frame = frames.next() => frame,
+            () = user.closed() => return,
         };
-        let Some(frame) = frame else { return Ok(()) };
-        let piece = if frame.error.is_empty() {
-            Ok(frame.data)
-        } else {
-            Err(frame.error)
+        let piece = match frame {
+            Some(Ok(frame)) if frame.end => return,
+            Some(Ok(frame)) if frame.error.is_empty() => {
+                has_end |= frame.announces_end;
+                Ok(frame.data)
+            }
+            Some(Ok(frame)) => Err(ApiError::bad_request(frame.error)),
+            None if !has_end => return,
+            // A cancelled call ends like a complete one.
+            None | Some(Err(_)) => Err(ApiError::unavailable(
+                "the connection to the node broke before the log's end",
+            )),
         };
-        if user.send(piece).await.is_err() {
-            return Ok(());
+        let is_last = piece.is_err();
+        if user.send(piece).await.is_err() || is_last {
+            return;
         }
     }
 }
@@ -907,7 +916,29 @@ mod tests {
         let (user, _) = mpsc::channel(1);
         let forwarded = forward_log(futures::stream::pending(), &user);
         let ended = tokio::time::timeout(NODE_HEARTBEAT_PERIOD, forwarded).await;
-        assert!(matches!(ended, Ok(Ok(()))));
+        assert!(ended.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_log_without_its_end_is_an_error() {
+        let frame = |announces_end, end| {
+            Ok(SendLogsRequest {
+                announces_end,
+                end,
+                ..SendLogsRequest::default()
+            })
+        };
+        for (frames, is_complete) in [
+            (vec![frame(true, false), frame(false, true)], true),
+            (vec![frame(true, false)], false),
+            (vec![frame(false, false)], true),
+            (vec![frame(false, false), Err(Status::unknown("broken"))], false),
+        ] {
+            let (user, mut received) = mpsc::channel(2);
+            forward_log(futures::stream::iter(frames), &user).await;
+            assert!(received.try_recv().is_ok_and(|first| first.is_ok()));
+            assert_eq!(received.try_recv().is_err(), is_complete);
+        }
     }
 
     #[test]
