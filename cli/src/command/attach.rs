@@ -36,7 +36,13 @@ pub(crate) async fn run(args: AttachArgs, session: &Session) -> Result<()> {
     if let Some(note) = note.filter(|_| !args.quiet) {
         tell!("{note}");
     }
-    let streams = wanted_streams(args.stdin, args.tty, args.quiet);
+    let lists = ["/spec/containers", "/spec/initContainers", "/spec/ephemeralContainers"];
+    let mut specs = lists.iter().flat_map(|list| pod.list(list));
+    let has_tty = specs.any(|spec| spec["name"] == container.as_str() && spec["tty"] == true);
+    if args.tty && !has_tty && !args.quiet {
+        tell!("error: Unable to use a TTY - container {container} did not allocate one");
+    }
+    let streams = wanted_streams(args.stdin, args.tty && has_tty, args.quiet);
     if streams.tty && !args.quiet {
         tell!("If you don't see a command prompt, try pressing enter.");
     }

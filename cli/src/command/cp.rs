@@ -308,6 +308,8 @@ impl Read for Download {
 fn pack(source: &Path, name: &Path, is_directory: bool, writer: impl Write) -> io::Result<()> {
     let mut archive = tar::Builder::new(BufWriter::with_capacity(limits::STREAM_PIECE_BYTES, writer));
     archive.follow_symlinks(false);
+    // BusyBox cannot read sparse entries.
+    archive.sparse(false);
     if is_directory {
         archive.append_dir_all(name, source)?;
     } else {
@@ -370,6 +372,8 @@ fn unpack(archive: impl Read, prefix: &Path, target: &Path) -> io::Result<Vec<Pa
             links.push(path);
         }
     }
+    // The exit code of `tar` comes after the padding.
+    io::copy(&mut archive.into_inner(), &mut io::sink())?;
     Ok(links)
 }
 
@@ -420,10 +424,13 @@ mod tests {
         std::fs::set_permissions(source.join("below/run"), std::fs::Permissions::from_mode(0o750)).unwrap();
         std::os::unix::fs::symlink("/etc", source.join("link")).unwrap();
         let mut archive = Vec::new();
+        File::create(source.join("holes")).unwrap().set_len(1 << 20).unwrap();
         pack(&source, Path::new("var/data"), true, &mut archive).unwrap();
 
         let target = directory.path().join("target");
-        let links = unpack(archive.as_slice(), &normal(Path::new("/var/./data/")), &target).unwrap();
+        let mut rest = archive.as_slice();
+        let links = unpack(&mut rest, &normal(Path::new("/var/./data/")), &target).unwrap();
+        assert!(rest.is_empty());
         assert_eq!(links, [PathBuf::from("var/data/link")]);
         let copied = target.join("below/run");
         assert_eq!(std::fs::read_to_string(&copied).unwrap(), "text");

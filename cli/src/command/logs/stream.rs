@@ -21,7 +21,8 @@ pub(super) fn waits_for(pod: &Object, container: &str) -> Option<String> {
     let spec = pod
         .list("/spec/containers")
         .iter()
-        .chain(pod.list("/spec/initContainers"));
+        .chain(pod.list("/spec/initContainers"))
+        .chain(pod.list("/spec/ephemeralContainers"));
     let container = match (container, pod.list("/spec/containers")) {
         ("", [only]) => name_of(only),
         (name, _) => name.to_owned(),
@@ -32,7 +33,9 @@ pub(super) fn waits_for(pod: &Object, container: &str) -> Option<String> {
         return None;
     }
     let statuses = pod.list("/status/containerStatuses").iter();
-    let mut statuses = statuses.chain(pod.list("/status/initContainerStatuses"));
+    let mut statuses = statuses
+        .chain(pod.list("/status/initContainerStatuses"))
+        .chain(pod.list("/status/ephemeralContainerStatuses"));
     let status = statuses.find(|status| name_of(status) == container);
     let states = ["/state/running", "/state/terminated", "/lastState/terminated"];
     if status.is_some_and(|status| states.iter().any(|state| status.pointer(state).is_some())) {
