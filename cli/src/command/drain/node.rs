@@ -55,8 +55,14 @@ impl<'a> Drain<'a> {
         };
         let mut follow = Follow::selection(self.resources, self.kind, "", &selection);
         follow.changed().await?;
+        // A replacement that tolerates the cordon can come back, and would be evicted without end.
+        let first: BTreeSet<String> = follow.objects().map(|pod| pod.uid().to_owned()).collect();
         loop {
-            let pods: Vec<Object> = follow.objects().cloned().collect();
+            let pods: Vec<Object> = follow
+                .objects()
+                .filter(|pod| first.contains(pod.uid()))
+                .cloned()
+                .collect();
             let to_go = self.choose(&pods)?;
             self.tell_gone(&pods)?;
             if to_go.is_empty() {
