@@ -113,6 +113,24 @@ fn before(changes: &[Change<'_>], title: &str) -> Result<(i64, Object), Failure>
     Err(no_history(format!("the history has no earlier state of {title}")))
 }
 
+/// Refuses a state of a volume in which the cluster would delete its data.
+fn keep_data(seen: &Object, wanted: &Object) -> Result<(), Failure> {
+    let deletes = wanted.kind() == "PersistentVolume" && wanted.text("/spec/persistentVolumeReclaimPolicy") == "Delete";
+    let keeps_claim = wanted.text("/spec/claimRef/uid") == seen.text("/spec/claimRef/uid");
+    if !deletes
+        || wanted.text("/spec/claimRef/uid").is_empty()
+        || (keeps_claim && seen.text("/status/phase") == "Bound")
+    {
+        return Ok(());
+    }
+    let message = format!(
+        "{} would lose its data: its policy was Delete, and that claim is gone",
+        seen.title()
+    );
+    Err(Failure::new(Exit::Conflict, message)
+        .help("to use the volume again, remove its spec.claimRef and name it in a new claim"))
+}
+
 fn nothing_to_undo(message: String) -> Failure {
     Failure::new(Exit::Conflict, message).id(ErrorId::NothingToUndo)
 }
@@ -120,6 +138,7 @@ fn nothing_to_undo(message: String) -> Failure {
 impl Undo<'_> {
     /// Changes an object from `seen` to `wanted`. Fails if a user has changed it meanwhile; a new status does not matter.
     async fn revert(&self, place: &ResourceRef, seen: &Object, wanted: &Object) -> Result<()> {
+        keep_data(seen, wanted)?;
         let (title, patch) = (seen.title(), between(&chosen(seen), &chosen(wanted)));
         let (mut live, mut attempt) = (seen.clone(), 0);
         let changed = loop {
@@ -166,10 +185,35 @@ impl Undo<'_> {
         let volume = old.text("/spec/volumeName");
         if resource.plural == "persistentvolumeclaims" && !volume.is_empty() {
             warn(format!(
-                "{} gets a new, empty volume; its data is in persistentvolume/{volume}, if that was retained",
+                "{} does not get its data back by itself; it is in persistentvolume/{volume}, if that was retained",
                 old.title()
             ));
         }
         say(format!("{} restored{}", old.title(), self.suffix))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn no_undo_erases_a_volume() {
+        let volume = |policy: &str, claim: &str, phase: &str| {
+            let spec = json!({"persistentVolumeReclaimPolicy": policy, "claimRef": {"uid": claim}});
+            let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "a"},
+                "spec": spec, "status": {"phase": phase}});
+            Object::new(volume).expect("an object")
+        };
+        for (claim, phase, is_safe) in [
+            ("old", "Bound", true),
+            ("old", "Released", false),
+            ("new", "Bound", false),
+        ] {
+            let kept = keep_data(&volume("Retain", claim, phase), &volume("Delete", "old", "Bound"));
+            assert_eq!(kept.is_ok(), is_safe, "{claim} {phase}");
+        }
     }
 }

@@ -7,8 +7,18 @@ import { chosen, isEqual, mergePatch, parse, restorable, type Json } from './rul
 
 const query = { fieldManager: FIELD_MANAGER };
 
+/** Returns true if the cluster would delete a volume in the state `wanted`. */
+function erasesData(seen: Json, wanted: Json) {
+  if (wanted.kind !== 'PersistentVolume' || wanted.spec?.persistentVolumeReclaimPolicy !== 'Delete') return false;
+  const claim = wanted.spec.claimRef?.uid;
+  return Boolean(claim) && (claim !== seen.spec?.claimRef?.uid || seen.status?.phase !== 'Bound');
+}
+
 /** Changes an object from `seen` to `wanted`. Fails if a user has changed it meanwhile; a new status does not matter. */
 export async function revert(target: Target, seen: Json, wanted: Json) {
+  if (erasesData(seen, wanted)) {
+    throw new Error(`${target.name} would lose its data: its policy was Delete, and that claim is gone.`);
+  }
   const patch = mergePatch(chosen(seen), chosen(wanted));
   for (let attempt = 1; ; attempt++) {
     const live = parse(await (await send(objectPath(target))).text());
