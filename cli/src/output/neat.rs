@@ -35,6 +35,9 @@ const JOB_LABELS: [&str; 4] = [
     "job-name",
 ];
 
+/// Annotation of a claim whose volume the user has not named.
+const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
+
 /// Beginning of the names of volumes with a pod's own token.
 const TOKEN_VOLUME: &str = "kube-api-access-";
 
@@ -116,7 +119,10 @@ pub(crate) fn without_assignments(object: &Value) -> Value {
     match object["kind"].as_str().unwrap_or_default() {
         "Pod" => tidy_pod(&mut neat),
         "Service" => {
-            remove(&mut neat, "/spec", &["clusterIPs", "ipFamilies", "ipFamilyPolicy"]);
+            remove(&mut neat, "/spec", &["clusterIPs"]);
+            if object["spec"]["ipFamilies"] == json!(["IPv4"]) && object["spec"]["ipFamilyPolicy"] == "SingleStack" {
+                remove(&mut neat, "/spec", &["ipFamilies", "ipFamilyPolicy"]);
+            }
             if object
                 .pointer("/spec/clusterIP")
                 .is_some_and(|address| address != "None")
@@ -124,7 +130,18 @@ pub(crate) fn without_assignments(object: &Value) -> Value {
                 remove(&mut neat, "/spec", &["clusterIP"]);
             }
         }
-        "PersistentVolumeClaim" => remove(&mut neat, "/spec", &["volumeName"]),
+        "PersistentVolumeClaim" if object["metadata"]["annotations"][BOUND_BY_CONTROLLER].is_string() => {
+            remove(&mut neat, "/spec", &["volumeName"]);
+        }
+        // The token of a former account would be deleted.
+        "Secret" if object["type"] == "kubernetes.io/service-account-token" => {
+            remove(
+                &mut neat,
+                "/metadata/annotations",
+                &["kubernetes.io/service-account.uid"],
+            );
+            remove(&mut neat, "/data", &["token"]);
+        }
         "Job" if object["spec"]["manualSelector"] != true => {
             remove(&mut neat, "/spec", &["selector"]);
             remove(&mut neat, "/metadata/labels", &JOB_LABELS);
@@ -143,7 +160,11 @@ fn remove(value: &mut Value, pointer: &str, fields: &[&str]) {
 
 /// Removes what admission and the scheduler add to a pod.
 fn tidy_pod(pod: &mut Value) {
-    remove(pod, "/spec", &["nodeName", "priority", "serviceAccount"]);
+    remove(
+        pod,
+        "/spec",
+        &["ephemeralContainers", "nodeName", "priority", "serviceAccount"],
+    );
     if pod
         .pointer("/spec/serviceAccountName")
         .is_some_and(|name| name == "default")

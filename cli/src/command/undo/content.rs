@@ -1,27 +1,28 @@
 //! Restores the objects that were deleted with a namespace or a CustomResourceDefinition.
 
 use anyhow::{Context, Result};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 use trireme_client::ClientError;
 use trireme_proto::v1::ApiResource;
 
 use super::Undo;
+use crate::history::changes::chosen;
 use crate::holder::Holder;
 use crate::http::read_json;
 use crate::limits;
 use crate::object::Object;
 use crate::outcomes::Outcomes;
 use crate::output::say;
-use crate::resolve::{Discovery, api_version};
+use crate::resolve::{Discovery, api_version, reference};
 
 /// Types that others need when they are created, or that protect them.
-const FIRST: [&str; 6] = [
+const FIRST: [&str; 5] = [
     "configmaps",
     "networkpolicies",
     "persistentvolumeclaims",
     "roles",
     "secrets",
-    "serviceaccounts",
 ];
 
 /// Types that need others, or that could refuse objects which were there before them.
@@ -93,10 +94,25 @@ impl Undo<'_> {
                     .downcast_ref::<ClientError>()
                     .is_some_and(ClientError::is_already_exists) =>
             {
-                Ok(())
+                self.fill_default_account(kind, object).await
             }
             created => created.with_context(|| format!("cannot restore {}", object.title())),
         }
+    }
+
+    /// Gives the account `default` its old settings, if it is still as the controller made it.
+    async fn fill_default_account(&self, kind: &ApiResource, old: &Object) -> Result<()> {
+        if (old.api_version(), old.kind(), old.name()) != ("v1", "ServiceAccount", "default") {
+            return Ok(());
+        }
+        let place = reference(kind, old.namespace(), old.name());
+        let live = self.resources.get(&place).await?;
+        let metadata = json!({"name": old.name(), "namespace": old.namespace(), "annotations": {}});
+        let empty = json!({"apiVersion": "v1", "kind": old.kind(), "metadata": metadata});
+        if chosen(&live) == empty && chosen(old) != empty {
+            self.revert(&place, &live, old).await?;
+        }
+        Ok(())
     }
 
     /// Lists objects as they were at a revision. Only the REST API can do that.
@@ -132,8 +148,10 @@ impl Undo<'_> {
 /// Returns the place of a type in the order of creation.
 fn rank(plural: &str) -> usize {
     match LAST.iter().position(|last| *last == plural) {
-        Some(position) => 2 + position,
-        None => usize::from(!FIRST.contains(&plural)),
+        Some(position) => 3 + position,
+        // The Secret with a token is deleted if its account is missing.
+        None if plural == "serviceaccounts" => 0,
+        None => 1 + usize::from(!FIRST.contains(&plural)),
     }
 }
 

@@ -78,7 +78,7 @@ export function restorable(object: Json): Json {
   const type = `${neat.apiVersion}/${neat.kind}`;
   if (type === 'v1/Pod') {
     const isToken = ({ name }: Json) => name.startsWith('kube-api-access-');
-    remove(spec, ['nodeName', 'priority', 'serviceAccount']);
+    remove(spec, ['ephemeralContainers', 'nodeName', 'priority', 'serviceAccount']);
     if (spec.serviceAccountName === 'default') delete spec.serviceAccountName;
     drop(spec, 'volumes', isToken);
     drop(
@@ -89,10 +89,15 @@ export function restorable(object: Json): Json {
     for (const container of [...spec.containers, ...(spec.initContainers ?? [])])
       drop(container, 'volumeMounts', isToken);
   } else if (type === 'v1/Service') {
-    remove(spec, ['clusterIPs', 'ipFamilies', 'ipFamilyPolicy']);
+    delete spec.clusterIPs;
+    if (isEqual(spec.ipFamilies, ['IPv4']) && spec.ipFamilyPolicy === 'SingleStack')
+      remove(spec, ['ipFamilies', 'ipFamilyPolicy']);
     if (spec.clusterIP !== 'None') delete spec.clusterIP;
   } else if (type === 'v1/PersistentVolumeClaim') {
-    delete spec.volumeName;
+    if (object.metadata.annotations?.['pv.kubernetes.io/bound-by-controller']) delete spec.volumeName;
+  } else if (type === 'v1/Secret' && neat.type === 'kubernetes.io/service-account-token') {
+    remove(neat.metadata.annotations, ['kubernetes.io/service-account.uid']);
+    remove(neat.data, ['token']);
   } else if (type === 'batch/v1/Job' && !spec.manualSelector) {
     delete spec.selector;
     remove(neat.metadata.labels, JOB_LABELS);
