@@ -260,6 +260,9 @@ pub const LARGE_ZONE_NODES: usize = 50;
 pub const EVICTION_SECONDS: i64 = 10;
 /// Seconds between evictions from two nodes of a large disrupted zone. Value of Kubernetes.
 pub const SLOW_EVICTION_SECONDS: i64 = 100;
+
+/// Interval at which a node is judged again while its eviction is paused, in seconds.
+pub(crate) const PAUSED_EVICTION_CHECK_SECONDS: i64 = 15;
 /// Retry delay in seconds if a disruption budget is not up to date. Value of Kubernetes.
 pub const BUDGET_RETRY_SECONDS: u64 = 10;
 /// A disruption budget allows no eviction while more than this many evicted pods have not ended. Value of Kubernetes.

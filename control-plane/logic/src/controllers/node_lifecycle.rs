@@ -24,7 +24,7 @@ use crate::{
     kind::{Kind, metadata_of},
     limits::{
         GRACE_OF_DELETED_NODE_SECONDS, NEW_POD_STAY_SECONDS, NODE_SILENCE_LIMIT_MS, NODE_TAKEOVER_GRACE_MS,
-        WRITES_PER_RECONCILE,
+        PAUSED_EVICTION_CHECK_SECONDS, WRITES_PER_RECONCILE,
     },
     object::ObjectKey,
     world::{Change, SignKind, World},
@@ -93,6 +93,11 @@ impl Controller for NodeLifecycle {
         let readiness = readiness::of(world, node, context, &mut outcome);
         let eviction = disruption::eviction_from(world, node, context.now);
         outcome.requeue_at = times::earlier(outcome.requeue_at, eviction.starts_at());
+        // The end of a pause has no wake-up if several nodes return in one batch of changes.
+        if matches!(eviction, Eviction::Paused { .. }) && in_trouble(node) {
+            let again = times::plus_seconds(context.now, PAUSED_EVICTION_CHECK_SECONDS);
+            outcome.requeue_at = times::earlier(outcome.requeue_at, Some(again));
+        }
         follow(node, &readiness, &eviction, context, &mut outcome);
         // If the network is broken, services keep their pods.
         if readiness == Readiness::Silent && !disruption::is_network_suspect(world) {

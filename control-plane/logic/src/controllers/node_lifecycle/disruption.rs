@@ -5,6 +5,7 @@
 
 use trireme_proto::api::{core::v1::Node, meta::v1::Time};
 
+use super::{readiness, taints};
 use crate::{
     facts::times,
     kind::metadata_of,
@@ -12,6 +13,7 @@ use crate::{
         DISRUPTED_ZONE_PERCENT, EVICTION_SECONDS, FALLING_SILENT_PERCENT, LARGE_ZONE_NODES, SILENCE_JUDGEMENT_MS,
         SLOW_EVICTION_SECONDS, UNDISRUPTED_UNREADY_NODES,
     },
+    object::ObjectKey,
     world::{World, Zone, ZoneNodes, Zones, unready_since},
 };
 
@@ -174,10 +176,27 @@ fn turn_of(world: &World, node: &Node, zone: &Zone, interval_seconds: i64, now: 
     let future = world.unready_nodes(zone).rev().take_while(is_future);
     let past = world.unready_nodes(zone).take_while(|other| !is_future(other));
     let unready = future.map(|(_, name)| (Time::default(), name)).chain(past);
-    let mut last: Option<Time> = None;
+    let after = |time: Option<Time>| time.map(|time| times::plus_seconds(time, interval_seconds));
+    let (mut last, mut last_eviction) = (None, None);
+    let mut seeks_next = taints::evicts_since(node).is_none();
     for (since, name) in unready {
-        let free = last.map(|last| times::plus_seconds(last, interval_seconds));
-        let turn = times::later(free, Some(since)).unwrap_or(since);
+        let mut turn = times::later(after(last), Some(since)).unwrap_or(since);
+        let other = seeks_next
+            .then(|| world.get::<Node>(&ObjectKey::new("", name)))
+            .flatten();
+        // A node without the condition is never evicted, so none waits for it.
+        if let Some(other) = other.filter(|other| readiness::stored(other).is_some()) {
+            match taints::evicts_since(other) {
+                Some(time) => {
+                    last_eviction = times::later(last_eviction, Some(time).filter(|time| !times::is_after(*time, now)));
+                }
+                // Turns that passed during a pause are not made up for.
+                None => {
+                    seeks_next = false;
+                    turn = times::later(times::later(Some(turn), Some(now)), after(last_eviction)).unwrap_or(turn);
+                }
+            }
+        }
         if name == metadata_of(node).name {
             return turn;
         }

@@ -81,6 +81,14 @@ pub(super) fn wanted(node: &Node, evicts: bool, now: Time) -> Option<Vec<Taint>>
     (taints != spec.taints).then_some(taints)
 }
 
+/// Returns the time since which the pods of an unready node are evicted; `None` if they are not.
+pub(super) fn evicts_since(node: &Node) -> Option<Time> {
+    let mut taints = node.spec.iter().flat_map(|spec| &spec.taints);
+    let found =
+        taints.find(|taint| taint.effect == "NoExecute" && [NOT_READY, UNREACHABLE].contains(&taint.key.as_str()));
+    found.map(|taint| taint.time_added.unwrap_or_default())
+}
+
 /// True if the taint says since when it is there. A time in the future does not: the clock has gone back since, and
 /// pods would stay for longer by that much.
 fn has_begun(taint: &Taint, now: Time) -> bool {

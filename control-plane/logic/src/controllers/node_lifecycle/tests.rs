@@ -743,3 +743,26 @@ fn pods_that_finalizers_keep_do_not_hold_up_others_of_a_deleted_node() {
     let outcome = NodeLifecycle.reconcile(&world, &ObjectKey::new("", "gone"), &context);
     assert!(matches!(outcome.writes.last(), Some(Write::Delete { key, .. }) if key.name == "web"));
 }
+
+#[test]
+fn a_pause_saves_no_turns_and_is_checked_again() {
+    let mut harness = Harness::new(8, 7);
+    harness.settle();
+    harness.alive.clear();
+    harness.pass_seconds(600);
+    let context = Context {
+        now: harness.now,
+        seed: 0,
+    };
+    let outcome = NodeLifecycle.reconcile(&harness.store, &ObjectKey::new("", "node-7"), &context);
+    assert!(outcome.requeue_at.is_some());
+    harness.alive.extend((0..4).map(|node| format!("node-{node}")));
+    let evicted = |harness: &Harness| {
+        let nodes = harness.list::<Node>().into_iter();
+        nodes.filter_map(super::taints::evicts_since).count()
+    };
+    harness.pass_seconds(5);
+    assert_eq!(evicted(&harness), 1);
+    harness.pass_seconds(40);
+    assert_eq!(evicted(&harness), 4);
+}
