@@ -71,9 +71,8 @@ impl Plan<'_> {
         self.number_deployment(number);
     }
 
-    /// Creates the ReplicaSet of the current template with `replicas` pods. Returns false if the name is taken. The
-    /// next pass then tries another name.
-    pub(super) fn create_current(&mut self, replicas: i32) -> bool {
+    /// Creates the ReplicaSet of the current template with `replicas` pods. If the name is taken, the next pass tries another one.
+    pub(super) fn create_current(&mut self, replicas: i32) {
         let template = self.spec().template.clone().unwrap_or_default();
         let hash = template_hash(&template, self.status().collision_count);
         let meta = metadata_of(&self.deployment);
@@ -85,7 +84,7 @@ impl Plan<'_> {
             .is_some()
         {
             *self.status().collision_count.get_or_insert(0) += 1;
-            return false;
+            return;
         }
         let number = self.next_revision();
         let set = self.build(template, name, &hash, replicas);
@@ -100,7 +99,6 @@ impl Plan<'_> {
             self.tell_size(place, 0);
         }
         self.number_deployment(number);
-        true
     }
 
     fn build(&self, mut template: PodTemplateSpec, name: String, hash: &str, replicas: i32) -> ReplicaSet {

@@ -26,7 +26,9 @@ impl Plan<'_> {
     /// Performs one step of a rolling update.
     pub(super) fn roll(&mut self) {
         self.sync_revision();
-        if self.current.is_none() && !self.create_current(self.room().min(self.replicas())) {
+        if self.current.is_none() {
+            // It can be refused, so the old ones shrink only when it exists.
+            self.create_current(self.room().min(self.replicas()));
             return;
         }
         self.grow_current();
@@ -96,9 +98,7 @@ impl Plan<'_> {
         let wanted = self.replicas();
         match self.current {
             Some(place) => self.resize(place, wanted),
-            None => {
-                self.create_current(wanted);
-            }
+            None => self.create_current(wanted),
         }
     }
 
