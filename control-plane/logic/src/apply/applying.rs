@@ -18,7 +18,12 @@ use super::{
     remove::{remove, with_fields_above},
     update::Change,
 };
-use crate::fields::{field_set::FieldSet, new_fields::new_fields, types::Type};
+use crate::fields::{
+    field_set::{FieldSet, Node},
+    new_fields::new_fields,
+    path::PathElement,
+    types::Type,
+};
 
 /// Manager that owns the existing fields of an object without managed fields at the first apply.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
@@ -154,6 +159,27 @@ fn own_all(change: &Change<'_>, live: &Value, managers: &mut Managers) -> Result
     Ok(())
 }
 
+/// Returns those of some fields that loops and nodes can have written. They own nothing, but must keep their parents.
+fn written_by_loops(fields: &FieldSet, is_built_in: bool) -> FieldSet {
+    let only = |set: &FieldSet, names: &[&'static str]| {
+        let named = |name: &&'static str| Some((PathElement::known(name), set.field(name)?.clone()));
+        FieldSet::from_nodes(names.iter().filter_map(named).collect())
+    };
+    // The fields without an owner in a custom status are defaults, which go with their parent.
+    let mut found = only(fields, if is_built_in { &["status"] } else { &[] });
+    let metadata = fields
+        .field("metadata")
+        .map(|node| only(&node.children, &["annotations", "finalizers", "labels"]));
+    if let Some(children) = metadata.filter(|children| !children.is_empty()) {
+        let node = Node {
+            member: false,
+            children,
+        };
+        found.add(&FieldSet::from_nodes(vec![(PathElement::known("metadata"), node)]));
+    }
+    found
+}
+
 /// State of one apply.
 struct Applying<'a> {
     change: &'a Change<'a>,
@@ -224,7 +250,9 @@ impl Applying<'_> {
         let of_type = self.of_type;
         let last = with_fields_above(of_type, last);
         let all = with_fields_above(of_type, &fields_of(of_type, merged));
-        let owned: Vec<&FieldSet> = managers.entries.values().map(|managed| &managed.fields).collect();
+        let of_loops = written_by_loops(&all.difference(&last), self.change.types.message().is_some());
+        let owned = managers.entries.values().map(|managed| &managed.fields);
+        let owned: Vec<&FieldSet> = owned.chain([&of_loops]).collect();
         let owned = with_fields_above(of_type, &FieldSet::union_of(&owned));
         // Each pruned copy is freed before the next one is made.
         let left_without = |fields: &FieldSet| {

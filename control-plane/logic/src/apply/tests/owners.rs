@@ -276,3 +276,14 @@ fn an_apply_prunes_by_the_owners_of_all_versions() {
         assert_eq!(server.value("/metadata/labels"), json!({"b": "2"}), "{older}");
     }
 }
+
+#[test]
+fn the_last_applied_label_does_not_take_those_of_loops() {
+    let mut server = config_map();
+    let labels = |labels: Value| json!({"metadata": {"labels": labels}});
+    server
+        .apply("me", labels(json!({"mine": "1"})))
+        .patch_part(Server::object(), None, labels(json!({"zone": "a"})));
+    server.apply("me", json!({"data": {"a": "1"}}));
+    assert_eq!(server.value("/metadata/labels"), json!({"zone": "a"}));
+}
