@@ -67,7 +67,7 @@ impl RawRequest<'_> {
             .split(',')
             .take(trireme_proto::limits::SELECTOR_REQUIREMENTS_MAX);
         terms
-            .filter_map(|term| term.trim().strip_prefix(field))
+            .filter_map(|term| term.trim_start().strip_prefix(field))
             .find_map(|name| {
                 let name = name.strip_prefix('=').unwrap_or(name);
                 // Escaped characters cannot be part of a name.

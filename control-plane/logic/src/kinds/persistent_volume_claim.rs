@@ -131,7 +131,13 @@ impl Kind for PersistentVolumeClaim {
         errors.field("volumeMode", |errors| {
             unchanged(&new_spec.volume_mode, &old_spec.volume_mode, errors);
         });
-        validate_attributes_class_change(&new_spec, &old_spec, errors);
+        if old
+            .status
+            .as_ref()
+            .is_some_and(|status| status.current_volume_attributes_class_name.is_some())
+        {
+            validate_attributes_class_change(&new_spec, &old_spec, errors);
+        }
     }
 
     fn validate_status_update(&self, _old: &Self, errors: &mut FieldErrors) {
@@ -369,10 +375,8 @@ fn keep_what_may_change(new: &mut PersistentVolumeClaimSpec, old: &PersistentVol
     {
         resources.requests.insert(STORAGE.into(), size.clone());
     }
-    if new.volume_attributes_class_name.is_some() {
-        new.volume_attributes_class_name
-            .clone_from(&old.volume_attributes_class_name);
-    }
+    new.volume_attributes_class_name
+        .clone_from(&old.volume_attributes_class_name);
 }
 
 /// Validates a size change. A claim may grow. It may shrink only before it has the requested size, and not below its
@@ -411,9 +415,13 @@ fn validate_attributes_class_change(
     }
     errors.field("spec.volumeAttributesClassName", |errors| {
         match new.volume_attributes_class_name.as_deref() {
-            None => errors.forbidden("update from non-nil value to nil is forbidden"),
+            None => {
+                errors.forbidden("update to nil is forbidden when status.currentVolumeAttributesClassName is not nil");
+            }
             Some("") if new.volume_attributes_class_name != old.volume_attributes_class_name => {
-                errors.forbidden("update from non-nil value to an empty string is forbidden");
+                errors.forbidden(
+                    "update to empty string is forbidden when status.currentVolumeAttributesClassName is not nil",
+                );
             }
             Some(_) => {}
         }

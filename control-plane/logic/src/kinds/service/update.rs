@@ -32,7 +32,12 @@ fn keep_given_out(new: &mut ServiceSpec, old: &ServiceSpec) {
         if new.cluster_ip.is_empty() {
             new.cluster_ip.clone_from(&old.cluster_ip);
         }
-        if new.cluster_ips.is_empty() && new.cluster_ip == old.cluster_ip {
+        // The default is a list with only the first address.
+        let is_omitted = new.cluster_ips.is_empty()
+            || (new.cluster_ips.len() == 1
+                && new.ip_family_policy.as_deref() != Some("SingleStack")
+                && new.cluster_ips[0] == new.cluster_ip);
+        if is_omitted && new.cluster_ip == old.cluster_ip {
             new.cluster_ips.clone_from(&old.cluster_ips);
         }
     }

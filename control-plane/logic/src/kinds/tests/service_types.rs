@@ -118,6 +118,8 @@ fn the_second_address_is_released_when_one_family_is_enough() {
     let (spec, errors) = patched(&*dual, &json!({"ipFamilyPolicy": "SingleStack"}));
     assert_eq!((errors.as_str(), &spec["clusterIPs"]), ("", &json!(["10.0.0.1"])));
     assert_eq!(spec["ipFamilies"], json!(["IPv4"]));
+    let (spec, errors) = patched(&*dual, &json!({"clusterIPs": null}));
+    assert_eq!((errors.as_str(), &spec["clusterIPs"][1]), ("", &json!("fd00::1")));
     let (spec, errors) = patched(&*dual, &json!({"ipFamilies": null}));
     assert_eq!((errors.as_str(), &spec["ipFamilies"]), ("", &json!(["IPv4", "IPv6"])));
     let single = service(&json!({"clusterIP": "fd00::1", "ipFamilies": ["IPv6"]}));

@@ -793,6 +793,9 @@ fn change_bound(old: Value, new: Value) -> String {
             "PersistentVolumeClaim",
             json!({"spec": {"volumeName": "v1"}, "status": {"phase": "Bound", "capacity": {"storage": "10Gi"}}}),
         );
+        if spec["volumeAttributesClassName"] == "a" {
+            json["status"]["currentVolumeAttributesClassName"] = "a".into();
+        }
         json_patch::merge(&mut json["spec"], &spec);
         super::object(&json)
     };
@@ -815,12 +818,12 @@ fn bound_claims_may_grow() {
     let class = |name: Value| json!({"volumeAttributesClassName": name});
     assert_eq!(change_bound(class(json!("a")), class(json!("b"))), "");
     assert_eq!(change_bound(json!({}), class(json!("b"))), "");
+    assert_eq!(change_bound(class(json!("misspelt")), class(Value::Null)), "");
     expect![[r#"
-        spec: Forbidden: spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims
-        spec.volumeAttributesClassName: Forbidden: update from non-nil value to nil is forbidden
+        spec.volumeAttributesClassName: Forbidden: update to nil is forbidden when status.currentVolumeAttributesClassName is not nil
     "#]].assert_eq(&change_bound(class(json!("a")), class(Value::Null)));
     expect![[r#"
-        spec.volumeAttributesClassName: Forbidden: update from non-nil value to an empty string is forbidden
+        spec.volumeAttributesClassName: Forbidden: update to empty string is forbidden when status.currentVolumeAttributesClassName is not nil
     "#]]
     .assert_eq(&change_bound(class(json!("a")), class(json!(""))));
     expect![[r#"

@@ -132,7 +132,7 @@ impl WatchOptions {
     pub(in super::super) fn parse(query: &Query) -> Result<Self, ApiError> {
         let initial = query.boolean("sendInitialEvents");
         let bookmarks = query.boolean("allowWatchBookmarks").unwrap_or(false);
-        check(query, initial, bookmarks)?;
+        check(query, initial)?;
         let start = match (ReadFrom::parse(query.get("resourceVersion"))?, initial) {
             (ReadFrom::Latest | ReadFrom::Anything, Some(false)) => WatchStart::Now,
             (ReadFrom::NotOlderThan(revision) | ReadFrom::Exactly(revision), Some(false) | None) => {
@@ -140,7 +140,7 @@ impl WatchOptions {
             }
             (ReadFrom::NotOlderThan(revision) | ReadFrom::Exactly(revision), Some(true)) => WatchStart::Present {
                 not_older_than: revision,
-                is_told: true,
+                is_told: bookmarks,
             },
             // Kubernetes defaults `sendInitialEvents` to true here (`SetListOptionsDefaults`).
             (ReadFrom::Latest | ReadFrom::Anything, Some(true) | None) => WatchStart::Present {
@@ -157,7 +157,7 @@ impl WatchOptions {
     }
 }
 
-fn check(query: &Query, initial: Option<bool>, bookmarks: bool) -> Result<(), ApiError> {
+fn check(query: &Query, initial: Option<bool>) -> Result<(), ApiError> {
     let matching = query.get("resourceVersionMatch");
     let mut errors = FieldErrors::default();
     errors.field("resourceVersionMatch", |errors| {
@@ -179,11 +179,6 @@ fn check(query: &Query, initial: Option<bool>, bookmarks: bool) -> Result<(), Ap
             errors.forbidden("resourceVersionMatch is forbidden when continue is provided");
         }
     });
-    if initial == Some(true) && !bookmarks {
-        errors.field("allowWatchBookmarks", |errors| {
-            errors.forbidden("sendInitialEvents requires setting allowWatchBookmarks to true");
-        });
-    }
     refuse_if_any(KIND, errors)
 }
 
@@ -271,6 +266,7 @@ mod tests {
             ("resourceVersion=7".to_owned(), WatchStart::After(7)),
             (streamed.to_owned(), present(0, true)),
             (format!("{streamed}&resourceVersion=7"), present(7, true)),
+            (from_now.replace("false", "true"), present(0, false)),
             (from_now.to_owned(), WatchStart::Now),
             (format!("{from_now}&resourceVersion=7"), WatchStart::After(7)),
         ] {
@@ -293,10 +289,6 @@ mod tests {
             (
                 "sendInitialEvents=true&resourceVersionMatch=Exact&allowWatchBookmarks=1",
                 "requires setting resourceVersionMatch",
-            ),
-            (
-                "sendInitialEvents=true&resourceVersionMatch=NotOlderThan",
-                "allowWatchBookmarks",
             ),
             (
                 "resourceVersionMatch=NotOlderThan",
