@@ -32,7 +32,7 @@ impl election_server::Election for ElectionService {
                 .proclaim(&created.session_key.key, created.session_key.created, lease, value);
             revision = proclaimed.await?;
         }
-        self.0.wait_for_older(&prefix, created.session_key.created).await?;
+        self.0.wait_for_turn(&prefix, &created.session_key).await?;
         let (key, rev) = created.session_key.keep();
         Ok(Response::new(pb::CampaignResponse {
             header: Some(self.0.header(revision)),

@@ -9,7 +9,7 @@ use trireme_proto::etcd::lock::lock_server;
 
 use super::session::prefix;
 use super::{Etcd, convert, errors};
-use crate::kv::{Consistency, KeyRange, Kv, Op, RangeRequest, Txn};
+use crate::kv::{Kv, Op, Txn};
 
 /// Lock service.
 pub(super) struct LockService(pub(super) Arc<Etcd>);
@@ -21,17 +21,10 @@ impl lock_server::Lock for LockService {
         let prefix = prefix(&name)?;
         let lease = self.0.session(lease).await?;
         let created = self.0.create_session_key(&prefix, lease, Bytes::new()).await?;
-        self.0.wait_for_older(&prefix, created.session_key.created).await?;
-        // The lease may have expired meanwhile.
-        let own = RangeRequest::latest(KeyRange::key(created.session_key.key.clone()));
-        let own = self.0.store.range(own, Consistency::Linearizable).await;
-        let own = own.map_err(errors::status)?;
-        if own.kvs.first().map(|kv| kv.create_revision) != Some(created.session_key.created) {
-            return Err(Status::unknown("mutex: session is expired"));
-        }
+        let revision = self.0.wait_for_turn(&prefix, &created.session_key).await?;
         let (key, _) = created.session_key.keep();
         Ok(Response::new(pb::LockResponse {
-            header: Some(self.0.header(own.revision)),
+            header: Some(self.0.header(revision)),
             key,
         }))
     }

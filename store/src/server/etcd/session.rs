@@ -149,8 +149,21 @@ impl Etcd {
         })
     }
 
+    /// Waits until a key is the oldest below `prefix`. Returns the revision at which it was.
+    pub(super) async fn wait_for_turn(&self, prefix: &[u8], own: &SessionKey) -> Result<Revision, Status> {
+        self.wait_for_older(prefix, own.created).await?;
+        // The lease may have expired meanwhile. etcd does not check that for an election.
+        let request = RangeRequest::latest(KeyRange::key(own.key.clone()));
+        let found = self.store.range(request, Consistency::Linearizable).await;
+        let found = found.map_err(errors::status)?;
+        if found.kvs.first().map(|kv| kv.create_revision) != Some(own.created) {
+            return Err(Status::unknown("mutex: session is expired"));
+        }
+        Ok(found.revision)
+    }
+
     /// Waits until no key below `prefix` is older than `created`.
-    pub(super) async fn wait_for_older(&self, prefix: &[u8], created: Revision) -> Result<(), Status> {
+    async fn wait_for_older(&self, prefix: &[u8], created: Revision) -> Result<(), Status> {
         loop {
             let filter = RevisionFilter {
                 max_create_revision: created - 1,
