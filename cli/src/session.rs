@@ -131,15 +131,16 @@ impl ConnectArgs {
         named.map(|server| address(server)).collect()
     }
 
-    /// Returns the other user that the requests act as.
-    fn acts_as(&self) -> Result<ActsAs> {
+    /// Returns the other user that the flags name.
+    fn acts_as(&self) -> Result<Option<ActsAs>> {
         let user = self.as_user.as_deref().unwrap_or_default();
         let uid = self.as_uid.as_deref().unwrap_or_default();
         if user.is_empty() && !(self.as_groups.is_empty() && uid.is_empty()) {
             let failure = Failure::usage("requesting groups or a uid without impersonating a user");
             return Err(failure.help("pass --as USER, too").into());
         }
-        Ok(ActsAs::new(user, &self.as_groups, uid)?)
+        let named = (!user.is_empty()).then(|| ActsAs::new(user, &self.as_groups, uid));
+        Ok(named.transpose()?)
     }
 
     /// Returns the cache of the kinds that the cluster with this server has.
@@ -158,7 +159,9 @@ impl Session {
         if !named.is_empty() {
             config.endpoints = named;
         }
-        config.acts_as = args.acts_as()?;
+        if let Some(named) = args.acts_as()? {
+            config.acts_as = named;
+        }
         config.retry_for = limits::RETRY_FOR;
         config.connect_timeout = limits::CONNECT_TIMEOUT;
         config.handshake_timeout = limits::HANDSHAKE_TIMEOUT;

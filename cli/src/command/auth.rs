@@ -91,7 +91,7 @@ struct KubeconfigArgs {
     /// Validity of the certificate
     #[arg(long, default_value = "24h", value_parser = duration::parse, value_name = "DURATION")]
     ttl: Duration,
-    /// File to write; an existing one is replaced (default: standard output)
+    /// File to write; it must not have other clusters or users (default: standard output)
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
@@ -154,12 +154,22 @@ async fn create_kubeconfig(args: &KubeconfigArgs, session: &Session) -> Result<(
     let Some(path) = &args.output else {
         return print(&kubeconfig.to_yaml());
     };
-    kubeconfig.write(path)?;
+    write_kubeconfig(&kubeconfig, path)?;
     let end = jiff::Timestamp::from_second(credentials.expires_at_seconds).unwrap_or_default();
     say(format!(
         "{} written; its certificate is valid until {end}",
         path.display()
     ))
+}
+
+/// Writes a kubeconfig, unless the file has credentials that would be lost.
+pub(crate) fn write_kubeconfig(kubeconfig: &Kubeconfig, path: &std::path::Path) -> Result<()> {
+    if Kubeconfig::read(path).is_ok_and(|present| !present.is_replaced_by(kubeconfig)) {
+        let message = format!("{} has other clusters or users, which would be lost", path.display());
+        let help = "write another file, and merge both: KUBECONFIG=NEW:OLD trireme config view --flatten > MERGED";
+        return Err(Failure::new(Exit::Local, message).help(help).into());
+    }
+    Ok(kubeconfig.write(path)?)
 }
 
 /// Checks that a kubeconfig works, and copies it to the place where all programs look.

@@ -93,6 +93,20 @@ struct User {
     token_file: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     exec: Option<PluginConfig>,
+    #[serde(flatten)]
+    acts_as: Impersonation,
+}
+
+/// The user as whom another one acts.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+struct Impersonation {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    r#as: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    as_groups: Vec<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    as_uid: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -304,6 +318,23 @@ impl Kubeconfig {
         Ok(())
     }
 
+    /// Returns true if replacing this kubeconfig by `other` loses no access but that to the same cluster.
+    #[must_use]
+    pub fn is_replaced_by(&self, other: &Self) -> bool {
+        // The names of all clusters are equal. A rotation changes the authority, and a move the addresses.
+        let is_same = |own: &Cluster, new: &Cluster| {
+            own.certificate_authority_data == new.certificate_authority_data
+                || own.servers().iter().any(|server| new.servers().contains(server))
+        };
+        let is_known = |own: &NamedCluster| {
+            other
+                .clusters
+                .iter()
+                .any(|new| new.name == own.name && is_same(&own.cluster, &new.cluster))
+        };
+        self.clusters.iter().all(is_known) && self.users.len() <= 1 && self.contexts.len() <= 1
+    }
+
     /// Returns a context, by default the current one. Relative paths in it start at `directory`.
     ///
     /// # Errors
@@ -317,6 +348,14 @@ impl Kubeconfig {
         let (identity, bearer) = self.credentials(context, cluster, directory)?;
         let mut config = ClientConfig::new(cluster.servers(), ca_pem, identity);
         config.bearer = bearer;
+        let users = self.users.iter().filter(|user| user.name == context.user);
+        if let Some(other) = users
+            .map(|user| &user.user.acts_as)
+            .find(|other| !other.r#as.is_empty())
+        {
+            let acts_as = crate::ActsAs::new(&other.r#as, &other.as_groups, &other.as_uid);
+            config.acts_as = acts_as.map_err(|_| missing("has no valid `as` for the user", &context.user))?;
+        }
         config.tls_server_name = Some(cluster.tls_server_name.clone()).filter(|name| !name.is_empty());
         Ok(Access {
             config,
@@ -581,6 +620,23 @@ current-context: a
             assert!(access.config.identity.is_none());
             assert_eq!(access.config.bearer.unwrap().header().unwrap(), expected);
         }
+    }
+
+    #[test]
+    fn a_user_can_act_as_another() {
+        let mut config = sample();
+        config.users[0].user = serde_json::from_value(serde_json::json!({"token": "x", "as": "ann"})).unwrap();
+        let copy = Kubeconfig::parse(&config.to_yaml()).unwrap();
+        let access = copy.access(None, Path::new(".")).unwrap();
+        assert!(format!("{:?}", access.config.acts_as).contains("ann"));
+    }
+
+    #[test]
+    fn other_clusters_are_not_replaced() {
+        let mut config = sample();
+        assert!(config.is_replaced_by(&sample()));
+        config.clusters.push(NamedCluster::default());
+        assert!(!config.is_replaced_by(&sample()));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use trireme_client::Kubeconfig;
 use trireme_client::join::renew;
 use trireme_control_plane::server::new_admin_kubeconfig;
 
+use crate::command::auth::write_kubeconfig;
 use crate::output::{print, say};
 use crate::session::Session;
 
@@ -15,7 +16,7 @@ use crate::session::Session;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   trireme cluster kubeconfig --data-dir /var/lib/trireme --output a.kubeconfig
-  trireme cluster kubeconfig --output ~/.kube/config
+  trireme cluster kubeconfig --output renewed.kubeconfig
 
 An administrator's certificate is valid for one year. With --data-dir, on a server's machine, the command works even if
 every certificate has expired. Without it, a valid kubeconfig is needed. Servers renew the file
@@ -24,7 +25,7 @@ pub(crate) struct KubeconfigArgs {
     /// Data directory of a server on this machine, which contains the keys to create a certificate
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// File to write; an existing one is replaced (default: standard output)
+    /// File to write; it must not have other clusters or users (default: standard output)
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
@@ -52,7 +53,7 @@ impl KubeconfigArgs {
         let Some(path) = &self.output else {
             return print(&kubeconfig.to_yaml());
         };
-        kubeconfig.write(path)?;
+        write_kubeconfig(kubeconfig, path)?;
         say(format!(
             "{} written; its certificate is valid for one year",
             path.display()

@@ -50,8 +50,11 @@ impl Overrides {
     fn change_user(&self, user: &mut User) {
         if let Some(token) = &self.token {
             // Servers prefer a certificate, so the token must be the only credential.
-            *user = User::default();
-            user.token.clone_from(token);
+            *user = User {
+                token: token.clone(),
+                acts_as: user.acts_as.clone(),
+                ..User::default()
+            };
         }
         if let Some(file) = &self.client_certificate {
             user.client_certificate.clone_from(file);
