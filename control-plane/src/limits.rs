@@ -333,9 +333,6 @@ pub const VERIFIED_TOKEN_MAX_BYTES: usize = 2 << 10;
 /// Time between the publication of a new key for tokens and its first signature.
 pub const TOKEN_KEY_LEAD: Duration = Duration::from_secs(10);
 
-/// Time for which replaced keys verify tokens. It is the longest validity of a pod's token.
-pub const TOKEN_KEY_MEMORY: Duration = Duration::from_secs(366 * 24 * 3_600);
-
 /// Minimum time between two searches for a key that this server does not know.
 pub const TOKEN_KEY_SEARCH_PERIOD: Duration = Duration::from_secs(1);
 

@@ -33,7 +33,7 @@ use trireme_store::kv::{
 use crate::{
     environment::Environment,
     limits::{
-        ACCOUNT_TOKEN_MAX_BYTES, TOKEN_KEY_LEAD, TOKEN_KEY_MEMORY, TOKEN_KEY_RETRY_PAUSE, TOKEN_KEY_SEARCH_PERIOD,
+        ACCOUNT_TOKEN_MAX_BYTES, TOKEN_KEY_LEAD, TOKEN_KEY_RETRY_PAUSE, TOKEN_KEY_SEARCH_PERIOD,
         VERIFIED_TOKEN_MAX_BYTES, VERIFIED_TOKENS_MAX,
     },
 };
@@ -289,7 +289,6 @@ impl TokenKeys {
     pub async fn rotate(&self, revoke_older: bool) -> Result<String, TokenKeyError> {
         self.read(Consistency::Linearizable).await?;
         let now = self.environment.timestamp().as_second();
-        let older = self.current();
         let lead = i64::try_from(TOKEN_KEY_LEAD.as_secs()).unwrap_or_default();
         let signs_from = if revoke_older { now } else { now.saturating_add(lead) };
         let id = self.store(signs_from, false).await?;
@@ -298,7 +297,8 @@ impl TokenKeys {
         while let Some(page) = pages.next().await? {
             let is_new = |key: &[u8]| key.strip_prefix(PREFIX.as_bytes()) == Some(id.as_bytes());
             let done = page.into_iter().map(|kv| kv.key).filter(|key| !is_new(key));
-            removed.extend(done.filter(|key| revoke_older || older.is_done(key, now)));
+            // The token in a Secret never expires, so no key does.
+            removed.extend(done.filter(|_| revoke_older));
         }
         for key in removed {
             let range = KeyRange::key(key);
@@ -464,16 +464,6 @@ impl std::fmt::Debug for TokenKeys {
 }
 
 impl KeyRing {
-    /// Returns true if a later key replaced this one so long ago that all its tokens have expired.
-    fn is_done(&self, stored_key: &[u8], now: i64) -> bool {
-        let id = stored_key.strip_prefix(PREFIX.as_bytes()).unwrap_or_default();
-        let own = self.keys.get(&*String::from_utf8_lossy(id)).map(|key| key.signs_from);
-        let memory = i64::try_from(TOKEN_KEY_MEMORY.as_secs()).unwrap_or(i64::MAX);
-        let later = self.keys.values().map(|key| key.signs_from);
-        let replaced_at = own.and_then(|own| later.filter(|later| *later > own).min());
-        replaced_at.is_some_and(|replaced_at| replaced_at.saturating_add(memory) < now)
-    }
-
     /// Returns the newest key that may sign already, or the oldest if a clock is behind.
     fn signer(&self, now: i64) -> Option<(&str, &SigningKey)> {
         let may_sign = self.keys.iter().filter(|(_, key)| key.signs_from <= now);
