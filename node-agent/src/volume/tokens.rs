@@ -33,8 +33,16 @@ pub(crate) struct Tokens {
 struct Issued {
     token: String,
     /// Times in seconds since 1970.
+    issued_at: i64,
     renew_at: i64,
     expires_at: i64,
+}
+
+impl Issued {
+    /// Servers also refuse a token that was issued before the clocks were set back.
+    fn is_due(&self, now: i64) -> bool {
+        !(self.issued_at..self.renew_at).contains(&now)
+    }
 }
 
 impl std::fmt::Debug for Issued {
@@ -86,7 +94,7 @@ impl Tokens {
         for (wanted, file) in all_wanted(pod) {
             let now = wall_now().seconds();
             let known = self.known(&identity.uid, &wanted);
-            let token = match known.clone().filter(|known| now < known.renew_at) {
+            let token = match known.clone().filter(|known| !known.is_due(now)) {
                 Some(known) => known.token,
                 None => match self.request(identity, &wanted).await {
                     Ok(issued) => issued.token,
@@ -108,7 +116,7 @@ impl Tokens {
     /// Returns a token of a pod, and the time when it expires in seconds since 1970. It is a new one where that is due.
     pub(crate) async fn get(&self, identity: &PodIdentity, wanted: &Wanted) -> Result<(String, i64), String> {
         let now = wall_now().seconds();
-        let known = self.known(&identity.uid, wanted).filter(|known| now < known.renew_at);
+        let known = self.known(&identity.uid, wanted).filter(|known| !known.is_due(now));
         let issued = match known {
             Some(known) => known,
             None => self.request(identity, wanted).await?,
@@ -132,6 +140,7 @@ impl Tokens {
         let now = wall_now().seconds();
         let issued = Issued {
             token: answer.token,
+            issued_at: now,
             renew_at: renewal_of(now, answer.expires_at_seconds),
             expires_at: answer.expires_at_seconds,
         };
@@ -144,6 +153,7 @@ impl Tokens {
         let token = open_shared(file).and_then(std::io::read_to_string).ok()?;
         let issued = Issued {
             token: token.clone(),
+            issued_at: 0,
             renew_at: 0,
             expires_at: 0,
         };
@@ -167,7 +177,7 @@ impl Tokens {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let due = known
             .iter()
-            .filter(|(_, tokens)| tokens.values().any(|issued| issued.renew_at <= now));
+            .filter(|(_, tokens)| tokens.values().any(|issued| issued.is_due(now)));
         due.map(|(uid, _)| uid.clone()).collect()
     }
 
@@ -201,6 +211,7 @@ mod tests {
         let mut pod = Pod::default();
         let issued = Issued {
             token: "t".to_owned(),
+            issued_at: 0,
             renew_at: i64::MAX,
             expires_at: i64::MAX,
         };
@@ -237,5 +248,16 @@ mod tests {
         std::fs::write(file.path(), "old").unwrap();
         assert_eq!(tokens.adopt("u", &Wanted::default(), file.path()).unwrap(), "old");
         assert_eq!(tokens.due(), ["u"]);
+    }
+
+    #[test]
+    fn a_token_from_the_future_is_due() {
+        let issued = Issued {
+            token: String::new(),
+            issued_at: 100,
+            renew_at: 200,
+            expires_at: 300,
+        };
+        assert_eq!([99, 100, 200].map(|now| issued.is_due(now)), [true, false, true]);
     }
 }
