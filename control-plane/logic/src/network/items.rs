@@ -203,7 +203,7 @@ fn node(world: &World, node: &Node) -> NetworkNode {
             .map(ToString::to_string)
             .collect(),
         host_ports: host_ports(node).into_iter().map(u32::from).collect(),
-        answers_dns: answers_dns(node),
+        answers_dns: answers_dns(node) && crate::world::unready_since(node).is_none(),
     }
 }
 
