@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// Part of the time that critical pods get if none is set for them, in percent. Without one, they would never be told to end.
+const CRITICAL_PERCENT: u32 = 20;
+
 /// Time that pods have when the machine is switched off.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShutdownGrace {
@@ -36,7 +39,13 @@ pub(crate) fn next(pods: &[RunningPod], elapsed: Duration, grace: ShutdownGrace)
     if pods.is_empty() || elapsed >= grace.total {
         return Step::Done;
     }
-    let for_others = grace.total.saturating_sub(grace.critical);
+    let needs_part = grace.critical.is_zero() && pods.iter().any(|pod| pod.is_critical);
+    let critical = if needs_part {
+        grace.total * CRITICAL_PERCENT / 100
+    } else {
+        grace.critical
+    };
+    let for_others = grace.total.saturating_sub(critical);
     // Critical pods wait for the others, but not for longer than those may take.
     let is_last_part = elapsed >= for_others || pods.iter().all(|pod| pod.is_critical);
     let end_at = if is_last_part { grace.total } else { for_others };
@@ -83,6 +92,12 @@ mod tests {
                 "{pods:?} after {elapsed} s"
             );
         }
+        let without_part = ShutdownGrace {
+            critical: Duration::ZERO,
+            ..grace
+        };
+        let pods = [pod("dns", false), pod("web", true)];
+        assert_eq!(next(&pods, Duration::from_secs(24), without_part), end("dns", 6));
         let pods = [pod("web", false)];
         assert_eq!(next(&pods, Duration::ZERO, ShutdownGrace::default()), Step::Done);
     }

@@ -171,7 +171,7 @@ pub(crate) struct AgentArgs {
     /// Time for pods to end when systemd switches the machine off, such as 60s; 0 leaves that to systemd
     #[arg(long, default_value = "0", value_parser = duration::parse, value_name = "DURATION")]
     shutdown_grace_period: Duration,
-    /// The last part of that time, in which critical pods end
+    /// The last part of that time, in which critical pods end; 0 means a fifth of it
     #[arg(long, default_value = "0", value_parser = duration::parse, value_name = "DURATION")]
     shutdown_grace_period_critical_pods: Duration,
     /// On SIGTERM, end all pods within --shutdown-grace-period instead of leaving them running
