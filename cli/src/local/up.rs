@@ -341,7 +341,10 @@ fn settled(runtime: RuntimeKind) -> RuntimeKind {
 
 /// Returns true if the server has data.
 fn is_made(layout: &Layout, server: &ServerPlan) -> bool {
-    layout.server(&server.name).join("server.json").exists()
+    let directory = layout.server(&server.name);
+    ["server.json", "store"]
+        .iter()
+        .any(|name| directory.join(name).exists())
 }
 
 fn is_ready(object: &Object) -> bool {
