@@ -292,13 +292,20 @@ impl TokenKeys {
         let lead = i64::try_from(TOKEN_KEY_LEAD.as_secs()).unwrap_or_default();
         let signs_from = if revoke_older { now } else { now.saturating_add(lead) };
         let id = self.store(signs_from, false).await?;
+        // The token in a Secret never expires, so no key does.
+        if revoke_older {
+            self.remove_all_but(&id).await?;
+        }
+        self.read(Consistency::Linearizable).await?;
+        Ok(id)
+    }
+
+    async fn remove_all_but(&self, id: &str) -> Result<(), TokenKeyError> {
         let mut pages = RangePages::new(&*self.kv, KeyRange::prefix(PREFIX), Consistency::Linearizable);
         let mut removed = Vec::new();
         while let Some(page) = pages.next().await? {
-            let is_new = |key: &[u8]| key.strip_prefix(PREFIX.as_bytes()) == Some(id.as_bytes());
-            let done = page.into_iter().map(|kv| kv.key).filter(|key| !is_new(key));
-            // The token in a Secret never expires, so no key does.
-            removed.extend(done.filter(|_| revoke_older));
+            let is_kept = |key: &[u8]| key.strip_prefix(PREFIX.as_bytes()) == Some(id.as_bytes());
+            removed.extend(page.into_iter().map(|kv| kv.key).filter(|key| !is_kept(key)));
         }
         for key in removed {
             let range = KeyRange::key(key);
@@ -309,8 +316,7 @@ impl TokenKeys {
             };
             self.kv.txn(txn, None).await?;
         }
-        self.read(Consistency::Linearizable).await?;
-        Ok(id)
+        Ok(())
     }
 
     /// Stores a new key. With `only_first`, does nothing if there is a key.

@@ -211,13 +211,14 @@ impl Reviewer<'_> {
                 }
             }
         }
-        self.check_policies(metadata_in(&order).as_ref(), None, |position| {
+        let metadata = metadata_in(&order);
+        self.check_policies(metadata.as_ref(), None, |position| {
             ready(Ok(shown(&order, position))).boxed()
         })
         .await?;
         let mut calls = Vec::new();
         for (index, hook) in self.rules.webhooks.validating.iter().enumerate() {
-            if let Some(position) = self.selects(&hook.criteria, metadata_in(&order).as_ref(), None)? {
+            if let Some(position) = self.selects(&hook.criteria, metadata.as_ref(), None)? {
                 calls.push((hook, shown(&order, position), (0, index)));
             }
         }

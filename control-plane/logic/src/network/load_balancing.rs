@@ -4,6 +4,7 @@
 //! addresses of its own, and one node answers for each of them on its link. Another node follows if that one fails.
 
 use std::{
+    cell::LazyCell,
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     ops::RangeInclusive,
@@ -98,11 +99,11 @@ pub(crate) fn addresses_from_pool(world: &World, service: &Service, pool: &Addre
     let is_lost = |address: &IpAddr| others.contains(&(*address, true));
     let spec = service.spec.clone().unwrap_or_default();
     let wish = wish_of(service);
-    let wishes: BTreeSet<IpAddr> = world
-        .list::<Service>("")
-        .filter(|other| is_ours(other))
-        .filter_map(wish_of)
-        .collect();
+    // Most services have their addresses already.
+    let wishes = LazyCell::new(|| -> BTreeSet<IpAddr> {
+        let balanced = world.list::<Service>("").filter(|other| is_ours(other));
+        balanced.filter_map(wish_of).collect()
+    });
     let families = match spec.ip_families.as_slice() {
         [] => vec!["IPv4".to_owned()],
         families => families.to_vec(),
