@@ -130,6 +130,12 @@ impl Object {
             .unwrap_or_default()
     }
 
+    /// Returns the specs of a pod's containers: the normal ones, then init containers, then debug containers.
+    pub(crate) fn all_containers(&self) -> impl Iterator<Item = &Value> {
+        let lists = ["/spec/containers", "/spec/initContainers", "/spec/ephemeralContainers"];
+        lists.into_iter().flat_map(|list| self.list(list))
+    }
+
     /// Returns the strings of the map at a JSON pointer, such as labels.
     pub(crate) fn texts(&self, pointer: &str) -> BTreeMap<&str, &str> {
         let map = self.0.pointer(pointer).and_then(Value::as_object);

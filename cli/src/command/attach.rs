@@ -36,8 +36,7 @@ pub(crate) async fn run(args: AttachArgs, session: &Session) -> Result<()> {
     if let Some(note) = note.filter(|_| !args.quiet) {
         tell!("{note}");
     }
-    let lists = ["/spec/containers", "/spec/initContainers", "/spec/ephemeralContainers"];
-    let mut specs = lists.iter().flat_map(|list| pod.list(list));
+    let mut specs = pod.all_containers();
     let has_tty = specs.any(|spec| spec["name"] == container.as_str() && spec["tty"] == true);
     if args.tty && !has_tty && !args.quiet {
         tell!("error: Unable to use a TTY - container {container} did not allocate one");

@@ -184,13 +184,15 @@ mod tests {
         for ours in [layout.kubeconfig(), layout.plan(), layout.etcd_endpoints()] {
             std::fs::write(ours, "ours").unwrap();
         }
+        std::fs::write(directory.path().join("notes"), "mine").unwrap();
         std::fs::write(layout.log("notes"), "mine").unwrap();
         std::fs::write(layout.pid("node-1"), "ours").unwrap();
         delete(&layout, &["node-1"]).unwrap();
-        let left: Vec<_> = std::fs::read_dir(directory.path())
+        let mut left: Vec<_> = std::fs::read_dir(directory.path())
             .unwrap()
             .map(|e| e.unwrap().file_name())
             .collect();
-        assert_eq!(left, ["logs"]);
+        left.sort();
+        assert_eq!(left, ["logs", "notes"]);
     }
 }

@@ -18,17 +18,12 @@ use crate::session::Session;
 /// container.
 pub(super) fn waits_for(pod: &Object, container: &str) -> Option<String> {
     let name_of = |value: &Value| value.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
-    let spec = pod
-        .list("/spec/containers")
-        .iter()
-        .chain(pod.list("/spec/initContainers"))
-        .chain(pod.list("/spec/ephemeralContainers"));
     let container = match (container, pod.list("/spec/containers")) {
         ("", [only]) => name_of(only),
         (name, _) => name.to_owned(),
     };
     let is_finished = matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
-    if is_finished || !spec.map(name_of).any(|name| name == container) {
+    if is_finished || !pod.all_containers().map(name_of).any(|name| name == container) {
         // The server explains an unknown or missing container name.
         return None;
     }
