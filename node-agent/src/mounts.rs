@@ -64,6 +64,12 @@ pub(crate) fn is_mount_point(path: &Path) -> io::Result<bool> {
     Ok(mount_points(&std::fs::read(MOUNTINFO)?).contains(&path))
 }
 
+/// Returns true if a directory is on another file system than its parent.
+pub(crate) fn has_own_device(directory: &Path) -> io::Result<bool> {
+    let device = |path: &Path| path.metadata().map(|found| std::os::unix::fs::MetadataExt::dev(&found));
+    Ok(device(directory)? != device(directory.parent().unwrap_or(directory))?)
+}
+
 /// Lets containers share mounts below a directory with the machine, in both directions.
 pub(crate) fn make_shared(directory: &Path) -> io::Result<()> {
     if is_shared(&std::fs::read(MOUNTINFO)?, &directory.canonicalize()?) {

@@ -3,12 +3,12 @@
 use crate::convert::quantity_value;
 use crate::huge_pages::{self, PageSize};
 use crate::limits;
+use crate::mounts::has_own_device;
 use crate::pod::env::{Budget, Context};
 use crate::pod::resources::{self, MILLI_PER_UNIT};
 use crate::pod::spec::spec_of;
 use nix::mount::{MsFlags, mount};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use trireme_proto::api::core::v1::{Pod, Volume, VolumeSource};
 use trireme_proto::api::meta::v1::Quantity;
@@ -77,9 +77,7 @@ fn pod_limit(pod: &Pod) -> Option<i64> {
 
 /// Returns true if `place` has a file system of its own.
 pub(super) fn is_made(place: &Path) -> bool {
-    let device = |path: &Path| std::fs::metadata(path).map(|metadata| metadata.dev());
-    let parent = place.parent().unwrap_or(place);
-    matches!((device(place), device(parent)), (Ok(own), Ok(outer)) if own != outer)
+    has_own_device(place).unwrap_or(false)
 }
 
 /// Mounts an empty file system in memory at `place`, unless there is one.
@@ -103,6 +101,7 @@ pub(super) fn make(place: &Path, file_system: FileSystem) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::mounts::unmount_below;
+    use std::os::unix::fs::MetadataExt as _;
 
     #[test]
     fn a_volume_in_memory_is_mounted_once() {

@@ -5,6 +5,7 @@
 //! is found even if the data directory was moved.
 
 use super::nfs::NfsMount;
+use crate::mounts::has_own_device;
 use crate::mounts::unmount_below;
 use crate::paths::{Layout, join_component, remove_tree};
 use crate::pod::References;
@@ -12,7 +13,6 @@ use crate::pod::env::ConfigProblem;
 use crate::runtime::PodIdentity;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use trireme_proto::api::core::v1::{HostPathVolumeSource, PersistentVolume, PersistentVolumeSource, Pod, Volume};
 
@@ -202,7 +202,7 @@ pub(crate) fn is_made(directory: &Path) -> io::Result<bool> {
         )));
     }
     let disk_mark = mark_of(directory).join(OWN_DISK);
-    if disk_mark.exists() && !has_own_disk(directory)? && std::fs::read_dir(directory)?.next().is_none() {
+    if disk_mark.exists() && !has_own_device(directory)? && std::fs::read_dir(directory)?.next().is_none() {
         return Err(io::Error::other(format!(
             "the disk at {} is not mounted; mount it, or remove {} to start without data",
             directory.display(),
@@ -210,10 +210,6 @@ pub(crate) fn is_made(directory: &Path) -> io::Result<bool> {
         )));
     }
     Ok(is_made)
-}
-
-fn has_own_disk(directory: &Path) -> io::Result<bool> {
-    Ok(directory.metadata()?.dev() != directory.parent().unwrap_or(directory).metadata()?.dev())
 }
 
 /// Makes the directory of a new volume. All users can write to it, until the pod sets another mode. Fails like [`is_made`].
@@ -226,7 +222,7 @@ pub(super) fn make(directory: &Path) -> io::Result<()> {
         File::open(parent)?.sync_all()?;
     }
     let mut mark = mark_of(directory);
-    if has_own_disk(directory)? {
+    if has_own_device(directory)? {
         mark.push(OWN_DISK);
     }
     std::fs::create_dir_all(mark)

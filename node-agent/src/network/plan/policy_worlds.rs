@@ -395,6 +395,19 @@ fn host_ports_answer_at_this_machines_addresses_only() {
     }
 }
 
+/// Returns the plan of a node whose only pod has a host port.
+fn plan_with_host_port(port: u16) -> PodPlan {
+    let mut pod = local_pod(A);
+    pod.ports[0].host_port = port;
+    let mut pods = PodPlan::new("node");
+    pods.update(
+        &state([]),
+        &all_changes(),
+        &Arc::new([("a".to_owned(), Arc::new(pod))].into()),
+    );
+    pods
+}
+
 /// A load balancer's address may be one of this machine.
 #[test]
 fn a_host_port_takes_nothing_from_a_service() {
@@ -403,14 +416,7 @@ fn a_host_port_takes_nothing_from_a_service() {
     let mut balanced = service([endpoint(B)]);
     balanced.load_balancer_ips = vec![NODE.into()];
     let services = plan(&state([balanced]));
-    let mut pod = local_pod(A);
-    pod.ports[0].host_port = PORT;
-    let mut pods = PodPlan::new("node");
-    pods.update(
-        &state([]),
-        &all_changes(),
-        &Arc::new([("a".to_owned(), Arc::new(pod))].into()),
-    );
+    let pods = plan_with_host_port(PORT);
     let tables: Vec<_> = pods.tables().chain(services.tables()).collect();
     let packet = Packet {
         source: address(OUTSIDE),
@@ -436,14 +442,7 @@ fn a_host_port_does_not_answer_at_an_announced_address() {
     announcing.nodes.get_mut("here").unwrap().announced_addresses = vec![BALANCER.into()];
     let services = plan(&announcing);
     for port in [PORT, PORT + 1] {
-        let mut pod = local_pod(A);
-        pod.ports[0].host_port = port;
-        let mut pods = PodPlan::new("node");
-        pods.update(
-            &state([]),
-            &all_changes(),
-            &Arc::new([("a".to_owned(), Arc::new(pod))].into()),
-        );
+        let pods = plan_with_host_port(port);
         let tables: Vec<_> = pods.tables().chain(services.tables()).collect();
         let packet = Packet {
             source: address(OUTSIDE),
