@@ -73,9 +73,6 @@ impl Controller for EndpointSliceController {
         let Some(service) = world.get::<Service>(key) else {
             return Outcome::default();
         };
-        if world.is_namespace_closed(&key.namespace) {
-            return Outcome::default();
-        }
         // The limit holds for the slices of users, too.
         let mut events: Vec<EventRecord> = limit_warning(world, service).into_iter().collect();
         if !is_ours(service) {
@@ -92,14 +89,21 @@ impl Controller for EndpointSliceController {
         let mut existing = world.with_labels::<EndpointSlice>(&key.namespace, &labels);
         existing.retain(|slice| !owners::is_terminating(*slice));
         let mut writes = packing::pack(service, wanted, existing, context.seed);
-        // A finalizer can keep a service for long, and nodes serve it meanwhile.
-        writes.retain(|write| !owners::is_terminating(service) || !matches!(write, Write::Create(_)));
+        if is_closed(world, service) {
+            writes.retain(|write| !matches!(write, Write::Create(_)));
+        }
         Outcome {
             writes,
             events,
             ..Outcome::default()
         }
     }
+}
+
+/// True if the Service or its namespace is being deleted. It gets no new objects, but the existing ones must follow its pods: a
+/// finalizer can keep it for long, nodes serve it meanwhile, and other pods get the free addresses.
+pub(super) fn is_closed(world: &World, service: &Service) -> bool {
+    owners::is_terminating(service) || world.is_namespace_closed(&metadata_of(service).namespace)
 }
 
 /// Returns an event if nodes get only a part of a Service's endpoints.

@@ -72,7 +72,7 @@ impl Controller for EndpointSliceMirroring {
         let source = world.get::<Endpoints>(key).filter(|endpoints| is_mirrored(endpoints));
         let source = source.filter(|_| {
             let service = world.get::<Service>(key);
-            service.is_some_and(|service| !has_selector(service)) && !world.is_namespace_closed(&key.namespace)
+            service.is_some_and(|service| !has_selector(service))
         });
         let (mut wanted, skipped) = source.map(wanted).unwrap_or_default();
         let copies = world.with_labels::<EndpointSlice>(&key.namespace, &[(SERVICE_NAME, &key.name)]);
@@ -97,7 +97,7 @@ impl Controller for EndpointSliceMirroring {
                 _ => writes.push(Write::delete_any_version(slice)),
             }
         }
-        if let Some(source) = source {
+        if let Some(source) = source.filter(|_| !world.is_namespace_closed(&key.namespace)) {
             let new = wanted.into_iter().zip(0..).take(most - writes.len());
             writes.extend(new.map(|(wanted, index)| create(source, wanted, (context.seed, index))));
         }

@@ -65,12 +65,8 @@ impl Controller for EndpointsController {
             None if world.is_unreadable(&Service::INFO, key) => None,
             // As in Kubernetes, Endpoints are deleted with their Service, even if a user wrote them.
             None => present.and_then(delete),
-            Some(service)
-                if !endpoint_slice::is_ours(service) || (owners::is_terminating(service) && present.is_none()) =>
-            {
-                None
-            }
-            Some(_) if world.is_namespace_closed(&key.namespace) => None,
+            Some(service) if !endpoint_slice::is_ours(service) => None,
+            Some(service) if present.is_none() && endpoint_slice::is_closed(world, service) => None,
             Some(service) => {
                 let wanted = wanted(world, service, present);
                 match present {

@@ -4,7 +4,8 @@ use serde_json::json;
 use trireme_proto::api::{
     apiregistration::v1::ApiService,
     apps::v1::Deployment,
-    core::v1::{ConfigMap, Namespace, Pod, ServiceAccount},
+    core::v1::{ConfigMap, Endpoints, Namespace, Pod, ServiceAccount},
+    discovery::v1::EndpointSlice,
     meta::v1::ObjectMeta,
 };
 
@@ -12,7 +13,7 @@ use crate::{
     controller::Write,
     controllers::namespace::sweeps,
     kind::metadata_of,
-    testing::{harness::Harness, mk_deployment, mk_namespace, mk_service},
+    testing::{harness::Harness, mk_deployment, mk_namespace, mk_pod, mk_service},
 };
 
 fn config(namespace: &str, finalizers: &[&str]) -> ConfigMap {
@@ -128,4 +129,35 @@ fn every_namespace_has_a_default_account() {
     harness.delete::<ServiceAccount>("team", "default", None);
     harness.settle();
     assert_eq!(harness.list::<ServiceAccount>().len(), 2);
+}
+
+#[test]
+fn endpoints_stay_true_while_a_pod_holds_the_namespace() {
+    let mut harness = Harness::new(2, 1);
+    harness.create(mk_namespace("team"));
+    harness.create(mk_deployment("team", "web", 2));
+    harness.create(mk_service("team", "web"));
+    let mut external = mk_service("team", "database");
+    external.spec.as_mut().unwrap().selector.clear();
+    harness.create(external);
+    let endpoints = json!({
+        "metadata": {"namespace": "team", "name": "database"},
+        "subsets": [{"addresses": [{"ip": "192.0.2.1"}], "ports": [{"port": 80, "protocol": "TCP"}]}],
+    });
+    harness.create(serde_json::from_value::<Endpoints>(endpoints).unwrap());
+    let mut held = mk_pod("team", "held");
+    held.metadata.as_mut().unwrap().finalizers = vec!["example.com/keep".into()];
+    harness.create(held);
+    harness.settle();
+    let counts = |harness: &Harness| {
+        let slices = harness.store.list::<EndpointSlice>("team");
+        let in_slices: usize = slices.map(|slice| slice.endpoints.len()).sum();
+        (in_slices, harness.get::<Endpoints>("team", "web").subsets.len())
+    };
+    assert_eq!(counts(&harness), (3, 1));
+    harness.delete::<Namespace>("", "team", None);
+    harness.settle();
+    harness.new_leader();
+    harness.settle();
+    assert_eq!(counts(&harness), (1, 0), "only the database is left");
 }
