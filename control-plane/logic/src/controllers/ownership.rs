@@ -123,7 +123,7 @@ pub(super) fn adopt<K: Kind, O: Kind>(owner: &K, object: &O) -> Write {
 }
 
 /// Removes the reference to `owner` from an object.
-fn release<K: Kind, O: Kind>(owner: &K, object: &O) -> Write {
+pub(super) fn release<K: Kind, O: Kind>(owner: &K, object: &O) -> Write {
     with_owners(object, |references| {
         references.retain(|reference| reference.uid != owners::uid_of(owner));
     })

@@ -12,7 +12,7 @@ use trireme_proto::api::{
 use super::identity::{pod_name, set_and_ordinal};
 use crate::{
     controller::{Write, within_size},
-    controllers::garbage_collector,
+    controllers::{garbage_collector, ownership},
     facts::owners,
     kind::{Kind, metadata_of},
     object::ObjectKey,
@@ -140,6 +140,20 @@ pub(super) fn own(world: &World, set: &StatefulSet, pod: &Pod, ordinal: i64, is_
         })
     });
     within_size(writes).collect()
+}
+
+/// Returns the updates that release the claims without a pod, if the policy retains them. An earlier policy can have made the set their
+/// owner.
+pub(super) fn release_unused(world: &World, set: &StatefulSet, has_pod: impl Fn(i64) -> bool) -> Vec<Write> {
+    if owner(set, None).is_some() {
+        return Vec::new();
+    }
+    let owned = world.controlled_by::<PersistentVolumeClaim>(owners::uid_of(set));
+    let unused = owned.filter(|claim| {
+        let name = &metadata_of(*claim).name;
+        is_claim_of(set, name) && set_and_ordinal(name).is_some_and(|(_, ordinal)| !has_pod(ordinal))
+    });
+    within_size(unused.map(|claim| ownership::release(set, claim))).collect()
 }
 
 /// Returns the owner of a pod's claims. `removed` is the pod if the set no longer needs it.

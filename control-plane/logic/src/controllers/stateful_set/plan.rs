@@ -93,6 +93,7 @@ impl<'a> Plan<'a> {
 
     /// Adds all writes to the outcome.
     pub(super) fn run(mut self, outcome: &mut Outcome) {
+        self.claims = claims::release_unused(self.world, self.set, |ordinal| self.pods.contains_key(&ordinal));
         self.keep_wanted_claims();
         if self.tend_wanted() && self.remove_surplus() {
             self.update();

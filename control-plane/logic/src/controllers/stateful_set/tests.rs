@@ -398,6 +398,19 @@ fn claims_go_with_the_set_if_the_policy_says_so() {
 }
 
 #[test]
+fn a_change_to_retain_saves_the_claims_without_a_pod() {
+    let mut harness = with_claims(13, "Delete", "Retain");
+    change(&mut harness, |spec| spec.replicas = Some(0));
+    change(&mut harness, |spec| {
+        let policy = spec.persistent_volume_claim_retention_policy.as_mut().unwrap();
+        policy.when_deleted = "Retain".into();
+    });
+    harness.delete::<StatefulSet>("default", "web", None);
+    harness.settle();
+    assert_eq!(claims(&harness), ["data-web-0", "data-web-1"]);
+}
+
+#[test]
 fn claims_go_with_surplus_pods_if_the_policy_says_so() {
     let mut harness = with_claims(14, "Retain", "Delete");
     let scale = |harness: &mut Harness, replicas| {
