@@ -88,7 +88,8 @@ fn announced(state: &State<'_>) -> Option<Verdict> {
 
 fn failed_by_policy(state: &State<'_>) -> Option<Verdict> {
     let policy = Some(state.spec.pod_failure_policy.as_ref()?);
-    let mut failed = state.pods.iter().filter(|pod| pod.has_failed);
+    // The Job takes the finalizer from pods that it ends itself, as in a suspension. Their exit codes are no failures.
+    let mut failed = state.pods.iter().filter(|pod| pod.has_failed && pod.is_tracked());
     failed.find_map(|pod| match effect_of(pod.pod, policy) {
         Effect::FailJob(message) => failure("PodFailurePolicy", message),
         Effect::Count | Effect::Ignore | Effect::FailIndex => None,

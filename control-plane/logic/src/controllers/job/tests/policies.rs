@@ -184,3 +184,18 @@ fn a_pod_can_be_replaced_only_after_its_end() {
         );
     }
 }
+
+#[test]
+fn the_exit_code_of_a_suspended_pod_does_not_fail_the_job() {
+    let mut harness = cluster(2);
+    create(&mut harness, 1, |spec| {
+        spec.pod_failure_policy = Some(on_exit_codes("FailJob", "NotIn", &[3]));
+        let meta = spec.template.as_mut().unwrap().metadata.get_or_insert_default();
+        meta.finalizers = vec!["example.com/keep".into()];
+    });
+    harness.settle();
+    change(&mut harness, |spec| spec.suspend = Some(true));
+    harness.settle();
+    assert!(pods::is_failed(harness.list::<Pod>()[0]));
+    assert_eq!(conditions(&harness), pairs(&[("Suspended", "JobSuspended")]));
+}
