@@ -5,11 +5,15 @@
 
 use trireme_proto::{
     Rounding,
-    api::{core::v1::Pod, meta::v1::IntOrString},
+    api::{apps::v1::ReplicaSet, core::v1::Pod, meta::v1::IntOrString},
 };
 
 use super::plan::Plan;
-use crate::facts::{owners, pods};
+use crate::{
+    controllers::replication::Replicas,
+    facts::{owners, pods},
+    kind::metadata_of,
+};
 
 /// Converts a bound to a count. A percentage is of `replicas`, rounded up or down. The default is 25%.
 pub(super) fn resolve(bound: Option<&IntOrString>, replicas: i32, rounding: Rounding) -> i32 {
@@ -92,7 +96,7 @@ impl Plan<'_> {
         for place in self.old() {
             self.resize(place, 0);
         }
-        if self.old_pods_left() {
+        if self.old_pods_left() || self.old_pods_may_come() {
             return;
         }
         let wanted = self.replicas();
@@ -100,6 +104,13 @@ impl Plan<'_> {
             Some(place) => self.resize(place, wanted),
             None => self.create_current(wanted),
         }
+    }
+
+    /// True if an old ReplicaSet has not yet seen its size 0. A pod that it is creating is not in the world yet.
+    fn old_pods_may_come(&self) -> bool {
+        let stored = |place: usize| self.world.get::<ReplicaSet>(&owners::key_of(&self.sets[place].set));
+        let mut old = self.old().into_iter().filter_map(stored);
+        old.any(|set| set.replicas() > 0 || set.counts().observed_generation < metadata_of(set).generation)
     }
 
     /// True if a pod of an old template has not ended yet, even if it is being deleted.

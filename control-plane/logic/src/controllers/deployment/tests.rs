@@ -260,6 +260,34 @@ fn recreate_never_mixes_templates() {
 }
 
 #[test]
+fn recreate_waits_for_a_pod_that_the_old_set_is_creating() {
+    for seed in 0..20 {
+        let mut harness = cluster(seed);
+        harness.lags = true;
+        let mut deployment = mk_deployment("default", "web", 1);
+        deployment.spec.as_mut().unwrap().strategy = Some(DeploymentStrategy {
+            r#type: "Recreate".into(),
+            rolling_update: None,
+        });
+        harness.create(deployment);
+        harness.settle();
+        let pod = owners::key_of(harness.active_pods()[0]);
+        harness.forget_pod(&pod);
+        change(&mut harness, |deployment| set_image(deployment, "hello:2"));
+        harness.always(|world| {
+            let is_open = |set: &&ReplicaSet| {
+                let observed = set.status.as_ref().map_or(0, |status| status.observed_generation);
+                set.spec.as_ref().unwrap().replicas != Some(0) || observed < metadata_of(*set).generation
+            };
+            assert!(world.list::<ReplicaSet>("").filter(is_open).count() < 2);
+            assert!(world.count::<Pod>() < 2);
+        });
+        harness.settle();
+        assert_eq!(images(&harness), ["hello:2"]);
+    }
+}
+
+#[test]
 fn pause_holds_templates_but_not_sizes() {
     let mut harness = cluster(4);
     harness.create(mk_deployment("default", "web", 2));
