@@ -20,6 +20,8 @@ pub(crate) struct PodDisk {
     pub(crate) containers: BTreeMap<String, DiskUse>,
     /// Files to which all containers can write, such as `/etc/hosts`.
     pub(crate) shared: DiskUse,
+    /// Files that ended containers have left in the runtime. As in Kubernetes, they count against no limit.
+    pub(crate) ended: DiskUse,
 }
 
 impl PodDisk {
@@ -60,6 +62,10 @@ pub(crate) fn is_limited(pod: &Pod) -> bool {
 
 /// Returns the message for a pod above one of its limits, in Kubernetes' words.
 pub(crate) fn excess(pod: &Pod, disk: &PodDisk) -> Option<String> {
+    // No controller would replace it.
+    if resources::is_static(pod) {
+        return None;
+    }
     let spec = spec_of(pod);
     for volume in &spec.volumes {
         let used = disk.volumes.get(&volume.name).map_or(0, |used| used.bytes);
@@ -177,6 +183,16 @@ mod tests {
             assert_eq!(excess(&pod("100Ki"), &disk).as_deref(), expected);
         }
         assert!(is_limited(&pod("100Ki")) && !is_limited(&Pod::default()));
+    }
+
+    #[test]
+    fn a_static_pod_is_not_evicted_for_a_limit() {
+        let mut pod = pod("100Ki");
+        let annotations = &mut pod.metadata.get_or_insert_default().annotations;
+        annotations.insert("kubernetes.io/config.source".to_owned(), "file".to_owned());
+        let mut disk = PodDisk::default();
+        disk.containers.entry("a".to_owned()).or_default().bytes = 101 * KIBIBYTE;
+        assert_eq!(excess(&pod, &disk), None);
     }
 
     #[test]

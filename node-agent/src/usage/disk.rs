@@ -10,7 +10,7 @@ use crate::pod::spec::{all_containers, spec_of};
 use crate::pod::{References, hosts};
 use crate::pressure::storage::{self, PodDisk};
 use crate::pressure::{Signal, Supplies, Supply};
-use crate::runtime::{ContainerInfo, DiskUse, PodIdentity};
+use crate::runtime::{ContainerInfo, ContainerState, DiskUse, PodIdentity};
 use crate::volume::persistent::{self, Place};
 use nix::sys::statfs::{OVERLAYFS_SUPER_MAGIC, statfs};
 use nix::sys::statvfs::statvfs;
@@ -46,6 +46,8 @@ pub(crate) struct PodFiles {
     logs: PathBuf,
     /// Containers by id, with their names.
     containers: BTreeMap<String, String>,
+    /// Ids of the containers that have ended.
+    ended: BTreeSet<String>,
     /// Ids of the containers' sandboxes.
     sandboxes: BTreeSet<String>,
     /// Path of the pod's control group.
@@ -113,6 +115,11 @@ impl PodFiles {
                 .iter()
                 .map(|container| (container.id.clone(), container.name.clone()))
                 .collect(),
+            ended: containers
+                .iter()
+                .filter(|container| container.state == ContainerState::Exited)
+                .map(|container| container.id.clone())
+                .collect(),
             sandboxes: containers
                 .iter()
                 .map(|container| container.sandbox_id.clone())
@@ -138,8 +145,10 @@ impl PodFiles {
             let files = places.iter().flatten().map(|place| used(place));
             containers.insert(name.clone(), files.fold(DiskUse::default(), DiskUse::plus));
         }
+        let mut ended = DiskUse::default();
         for (id, name) in &self.containers {
-            if let Some(sum) = containers.get_mut(name) {
+            if let Some(own) = containers.get_mut(name) {
+                let sum = if self.ended.contains(id) { &mut ended } else { own };
                 let layer = layers.get(id).copied().unwrap_or_default();
                 *sum = sum.plus(layer).plus(of_runtime("containers", id));
             }
@@ -151,11 +160,12 @@ impl PodFiles {
             volumes: volumes.map(|(name, place)| (name.clone(), used(place))).collect(),
             containers,
             shared: sandboxes.fold(hosts, DiskUse::plus),
+            ended,
         }
     }
 
-    /// Measures the use that [`Self::measure`] misses: deleted files that `processes` hold, local claims beyond their sizes, and
-    /// files beyond the limit of a scan. It is costly and partly an upper bound, so it only ranks pods for eviction.
+    /// Measures the use that no limit counts: files of ended containers, deleted files that `processes` hold, local claims beyond
+    /// their sizes, and files beyond the limit of a scan. It is costly and partly an upper bound, so it only ranks pods for eviction.
     pub(crate) fn measure_hidden(
         &self,
         measured: &PodDisk,
@@ -167,11 +177,11 @@ impl PodFiles {
         let devices: Vec<u64> = watched.into_iter().flatten().filter_map(device).collect();
         let all = all_in_use(&self.directory);
         let mut scans = measured.volumes.values().chain(measured.containers.values());
-        if scans.any(|scan| is_cut_short(*scan)) {
+        if is_cut_short(measured.ended) || scans.any(|scan| is_cut_short(*scan)) {
             return all;
         }
         let deleted = deleted_files(Path::new("/proc"), processes, &self.sub_path_mounts, &devices);
-        let mut sum = deleted.unwrap_or(all);
+        let mut sum = deleted.unwrap_or(all).plus(measured.ended);
         for (place, size_bytes) in &self.local_claims {
             if device(place).is_some_and(|found| devices.contains(&found)) {
                 let scan = used(place);
@@ -524,6 +534,24 @@ mod tests {
         let images = directory.path().join("snapshots");
         let total = files.measure(&BTreeMap::new(), Some(&images)).total(&Pod::default());
         assert_eq!(total.bytes / SIZE as u64, 4, "{total:?}");
+    }
+
+    #[test]
+    fn the_files_of_ended_containers_count_only_for_the_order_of_eviction() {
+        let directory = tempfile::tempdir().unwrap();
+        let runs = [("1", "init"), ("2", "web"), ("3", "web")];
+        let files = PodFiles {
+            directory: directory.path().to_owned(),
+            logs: directory.path().to_owned(),
+            containers: runs.map(|(id, name)| (id.to_owned(), name.to_owned())).into(),
+            ended: ["1", "2"].map(str::to_owned).into(),
+            ..PodFiles::default()
+        };
+        let layers = runs.map(|(id, _)| (id.to_owned(), DiskUse { bytes: 60, inodes: 1 }));
+        let disk = files.measure(&layers.into(), None);
+        assert_eq!(disk.containers["web"].bytes, 60);
+        assert_eq!(disk.total(&Pod::default()).bytes, 60);
+        assert_eq!(files.measure_hidden(&disk, &BTreeSet::new(), None).bytes, 120);
     }
 
     #[test]
