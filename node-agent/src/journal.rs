@@ -50,6 +50,18 @@ pub(crate) struct PodJournal {
     pub(crate) granted: Grants,
     /// Running containers that still have something else, by name.
     pub(crate) outdated: BTreeMap<String, Outdated>,
+    /// Claims whose volumes are paths of the node, by the volume's name in the pod.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) local_claims: BTreeMap<String, LocalClaim>,
+}
+
+/// A claim's volume as the pod has received it. Containers restart with it if the servers no longer send the volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LocalClaim {
+    pub(crate) path: PathBuf,
+    pub(crate) is_read_only: bool,
+    /// Supplemental group from the volume's annotation.
+    pub(crate) group: Option<i64>,
 }
 
 /// Journal of one container.
@@ -58,8 +70,8 @@ pub(crate) struct PodJournal {
 pub(crate) struct ContainerJournal {
     /// Number of the latest run, from 0.
     pub(crate) attempt: u32,
-    /// Runs below this number do not count: those of an init container in an earlier sandbox, and runs stopped because
-    /// the image changed.
+    /// Runs below this number do not count: those of an init container in an earlier sandbox, runs stopped because
+    /// the image changed, and starts that were cut off.
     pub(crate) floor: u32,
     /// Latest run that the agent has stopped before its work was done: a probe had failed, or its sandbox was lost.
     pub(crate) interrupted: Option<u32>,

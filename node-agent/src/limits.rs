@@ -22,11 +22,13 @@ pub(crate) const OPERATION_BACKOFF_MAX: Duration = Duration::from_secs(30);
 pub(crate) const TERMINATION_GRACE_DEFAULT_SECONDS: i64 = 30;
 /// Maximum grace period of a pod whose object is gone, in seconds. No quota counts such a pod, and its replacement may run.
 pub(crate) const REMOVED_GRACE_MAX_SECONDS: i64 = 30;
-/// Maximum grace period, in seconds.
-pub(crate) const TERMINATION_GRACE_MAX_SECONDS: i64 = 86_400;
+/// Maximum grace period, in seconds. The servers have the same limit.
+pub(crate) const TERMINATION_GRACE_MAX_SECONDS: i64 = 366 * 24 * 3_600;
 
 /// Share of a token's validity after which it is renewed.
 pub(crate) const TOKEN_RENEWAL_PERCENT: u32 = 80;
+/// Timeout of the requests for all tokens of a pod together. None of its containers starts meanwhile.
+pub(crate) const POD_TOKENS_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum time between two renewals of a token.
 pub(crate) const TOKEN_RENEWAL_PERIOD_MAX: Duration = Duration::from_secs(24 * 3_600);
 
@@ -193,6 +195,8 @@ pub(crate) const MEMORY_RESERVE_PERCENT: i128 = 2;
 pub(crate) const MEMORY_RESERVE_MAX_PERCENT: i128 = 30;
 /// Time for which a node keeps a condition such as DiskPressure after the last shortage.
 pub(crate) const PRESSURE_TRANSITION_PERIOD: Duration = Duration::from_secs(300);
+/// Maximum number of consecutive starts of a container that are repeated because they were cut off.
+pub(crate) const CUT_OFF_STARTS_MAX: u32 = 3;
 /// Delay before the agent listens again for the machine's shutdown.
 pub(crate) const SHUTDOWN_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Timeout for reporting the end of all pods before the agent ends.
@@ -478,5 +482,9 @@ pub(crate) const POLICY_MEMBERS_PER_POD: usize = 16;
 pub(crate) const POLICY_UNCHECKED_MEMBERS_MAX: usize = 25_000;
 /// Maximum number of the kernel's entries for the services of one namespace on one node.
 pub(crate) const SERVICE_ENTRIES_PER_NAMESPACE_MAX: usize = 1_000_000;
+/// Machines on the node's links, of one address family, to which the pods of a namespace can open connections at a time.
+pub(crate) const NEXT_HOPS_PER_NAMESPACE_MAX: u32 = 2_048;
+/// Time for which such a machine counts. The kernel searches for a neighbour for 3 s.
+pub(crate) const NEXT_HOP_COUNTED_SECONDS: u32 = 4;
 /// Time for which a pod's start waits for its network policies before it fails and is tried again.
 pub(crate) const POLICY_TIMEOUT: Duration = Duration::from_secs(30);

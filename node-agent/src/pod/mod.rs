@@ -3,6 +3,7 @@
 //! [`machine::plan`] is called after every change of a pod. It returns at most one operation, the pod's status, the
 //! journal to save before the operation, and the time of the next call without a change. It is pure: no clock, no I/O.
 
+mod claims;
 pub(crate) mod containers;
 pub(crate) mod dns;
 pub(crate) mod env;

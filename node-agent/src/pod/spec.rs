@@ -3,7 +3,7 @@
 use super::env::{self, Budget, ConfigProblem, Context};
 use super::machine::is_sidecar;
 use super::resources::{QosClass, oom_score};
-use super::{Input, PullPolicy, dns, hosts, user_namespace};
+use super::{Input, PullPolicy, claims, dns, hosts, user_namespace};
 use crate::admission::wants_strict_groups;
 use crate::convert::quantity_value;
 use crate::limits;
@@ -273,7 +273,7 @@ pub(crate) fn container_config(
         devices: devices(input, pod, container)?,
         termination_message: termination_message(input, container, attempt)?,
         resources: resources(input, pod, container),
-        security: security(pod, container, input.node.isolates_files())?,
+        security: security(input, pod, container)?,
         tty: container.tty,
         stdin: container.stdin,
         stdin_once: container.stdin_once,
@@ -307,6 +307,7 @@ fn mounts(input: &Input<'_>, pod: &Pod, container: &Container) -> Result<Vec<Mou
             sub_path,
             read_only: mount.read_only
                 || is_never_written(volume)
+                || claims::kept(input, volume).is_some_and(|kept| kept.is_read_only)
                 || persistent::is_read_only(input.references, pod, volume),
             recursive_read_only: is_recursive(mount, features.recursive_read_only)?,
             propagation: match mount.mount_propagation.as_deref() {
@@ -435,6 +436,9 @@ fn volume_path(input: &Input<'_>, volume: &Volume) -> Result<PathBuf, ConfigProb
             .published(&input.identity.uid, &volume.name, false)
             .map_err(unsafe_name);
     }
+    if let Some(kept) = claims::kept(input, volume) {
+        return Ok(kept.path.clone());
+    }
     if let Some(claim) = persistent::usable_claim(input.references, input.identity, volume)? {
         return match persistent::place_of(input.references, &input.node.layout, input.identity, &claim)? {
             Place::Device(_) => Err(ConfigProblem(format!(
@@ -501,7 +505,8 @@ fn with_path(profile: SecurityProfile) -> Result<SecurityProfile, ConfigProblem>
         .map_err(|error| ConfigProblem(format!("seccompProfile Localhost: {error}")))
 }
 
-fn security(pod: &Pod, container: &Container, isolates: bool) -> Result<Security, ConfigProblem> {
+fn security(input: &Input<'_>, pod: &Pod, container: &Container) -> Result<Security, ConfigProblem> {
+    let isolates = input.node.isolates_files();
     let of_pod = spec_of(pod).security_context.clone().unwrap_or_default();
     let own = container.security_context.clone().unwrap_or_default();
     let run_as_user = own.run_as_user.or(of_pod.run_as_user);
@@ -525,6 +530,11 @@ fn security(pod: &Pod, container: &Container, isolates: bool) -> Result<Security
     let capabilities = own.capabilities.unwrap_or_default();
     let mut supplemental_groups = of_pod.supplemental_groups;
     supplemental_groups.extend(of_pod.fs_group);
+    for group in claims::groups(input, pod) {
+        if !supplemental_groups.contains(&group) {
+            supplemental_groups.push(group);
+        }
+    }
     Ok(Security {
         privileged,
         read_only_root: own.read_only_root_filesystem.unwrap_or(false),

@@ -1,6 +1,8 @@
 //! Scripts for the pod machine. A simulated node executes its decisions, and the tests compare operations and statuses.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod claims;
+mod cut_off;
 mod image_volumes;
 mod resizing;
 
@@ -752,6 +754,15 @@ fn deletion_stops_gracefully_and_leaves_nothing() {
 }
 
 #[test]
+fn a_grace_period_can_last_a_year() {
+    for (days, expected) in [(7, 7), (1_000, 366)] {
+        let mut pod = mk_pod("Always", vec![mk_container("a")]);
+        pod.spec.as_mut().unwrap().termination_grace_period_seconds = Some(days * 86_400);
+        assert_eq!(super::machine::grace_seconds(Some(&pod)), expected * 86_400);
+    }
+}
+
+#[test]
 fn the_grace_period_runs_from_the_first_order_and_only_shortens() {
     let mut world = World::new(mk_pod("Always", vec![mk_container("a")]));
     world.settle();
@@ -889,7 +900,7 @@ fn a_container_has_the_grace_period_of_the_probe_that_failed() {
     for (started, of_liveness, expected) in [
         (false, 9, "stop a in 5 s"),
         (true, 9, "stop a in 9 s"),
-        (true, i64::MAX, "stop a in 86400 s"),
+        (true, i64::MAX, "stop a in 31622400 s"),
     ] {
         let mut world = World::new(mk_pod(
             "Always",

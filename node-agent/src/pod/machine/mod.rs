@@ -11,7 +11,7 @@ use super::env::Budget;
 use super::restart::{AfterEnd, RestartPolicy, after_end};
 use super::spec::{all_containers, debug_containers, runtime_handler, sandbox_config, spec_of};
 use super::status::{self, Waiting};
-use super::{Goal, Input, Observed, Operation, Plan, VolumeObservation, resize, user_namespace};
+use super::{Goal, Input, Observed, Operation, Plan, VolumeObservation, claims, resize, user_namespace};
 use crate::journal::{Finish, PodJournal, Termination};
 use crate::limits;
 use crate::plugins::csi::volume::{awaited_attachment, of_pod};
@@ -236,6 +236,7 @@ impl<'a> Machine<'a> {
         let has_mounts = node.mounts_volumes() && volumes.any(|volume| is_mount(volume) || is_export(volume));
         self.journal.holds_volumes |= spec_of(pod).volumes.iter().any(is_empty_dir);
         self.journal.holds_volumes |= has_mounts || !of_pod(pod, self.input.identity, self.input.references).is_empty();
+        claims::record(self.input, pod, &mut self.journal);
         if let Some(step) = self.volume_images_step(pod) {
             return step;
         }
