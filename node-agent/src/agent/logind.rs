@@ -5,8 +5,8 @@
 use std::io;
 use std::process::Stdio;
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::{Child, Command};
+use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
+use tokio::process::{Child, ChildStdout, Command};
 
 /// Directory that exists while systemd runs the machine.
 const SYSTEMD_DIRECTORY: &str = "/run/systemd/system";
@@ -17,7 +17,9 @@ const MANAGER: [&str; 3] = [
     "/org/freedesktop/login1",
     "org.freedesktop.login1.Manager",
 ];
-const SIGNAL: &str = "type='signal',interface='org.freedesktop.login1.Manager',member='PrepareForShutdown'";
+/// The sender is part of the rule, because every user of the machine may send a signal with this name.
+const SIGNAL: &str =
+    "type='signal',sender='org.freedesktop.login1',interface='org.freedesktop.login1.Manager',member='PrepareForShutdown'";
 
 /// Delays the machine's shutdown until it is dropped.
 #[derive(Debug)]
@@ -46,28 +48,42 @@ impl ShutdownLock {
     }
 }
 
-/// Waits until logind announces that the machine is switched off or restarted.
-pub(super) async fn announced() -> io::Result<()> {
-    let mut monitor = Command::new("busctl")
-        .args(["--system", "monitor", "--match", SIGNAL])
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .kill_on_drop(true)
-        .spawn()?;
-    let output = monitor.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-    let mut lines = BufReader::new(output).lines();
-    while let Some(line) = lines.next_line().await? {
-        if begins_shutdown(&line) {
-            return Ok(());
-        }
-    }
-    Err(io::Error::other("busctl has ended"))
+/// Signals of logind about the machine's shutdown.
+pub(super) struct Announcements {
+    _monitor: Child,
+    lines: Lines<BufReader<ChildStdout>>,
 }
 
-/// Returns true for the line with the signal's argument. It is false when a shutdown is cancelled.
-fn begins_shutdown(line: &str) -> bool {
-    line.trim() == "BOOLEAN true;"
+impl Announcements {
+    pub(super) fn listen() -> io::Result<Self> {
+        let mut monitor = Command::new("busctl")
+            .args(["--system", "monitor", "--match", SIGNAL])
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .kill_on_drop(true)
+            .spawn()?;
+        let output = monitor.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        Ok(Self {
+            _monitor: monitor,
+            lines: BufReader::new(output).lines(),
+        })
+    }
+
+    /// Waits for the next signal. Returns true if a shutdown begins, and false if it is cancelled.
+    pub(super) async fn next(&mut self) -> io::Result<bool> {
+        while let Some(line) = self.lines.next_line().await? {
+            if let Some(begins) = begins_shutdown(&line) {
+                return Ok(begins);
+            }
+        }
+        Err(io::Error::other("busctl has ended"))
+    }
+}
+
+/// Returns the signal's argument, if the line has it.
+fn begins_shutdown(line: &str) -> Option<bool> {
+    line.trim().strip_prefix("BOOLEAN ")?.strip_suffix(';')?.parse().ok()
 }
 
 /// Configures logind, which waits for 5 s by default.
@@ -119,8 +135,9 @@ mod tests {
 
     #[test]
     fn the_output_of_systemds_tools_is_understood() {
-        assert!(begins_shutdown("          BOOLEAN true;"));
-        assert!(!begins_shutdown("          BOOLEAN false;"));
+        assert_eq!(begins_shutdown("          BOOLEAN true;"), Some(true));
+        assert_eq!(begins_shutdown("          BOOLEAN false;"), Some(false));
+        assert_eq!(begins_shutdown("  };"), None);
         assert_eq!(parse_micros("t 5000000\n"), Some(Duration::from_secs(5)));
         assert_eq!(parse_micros(""), None);
     }

@@ -1,11 +1,14 @@
 //! Ends the pods before the machine is switched off, or before the agent ends if it was told to take its pods along.
 
 use super::{Driver, Event};
-use crate::agent::logind::{self, ShutdownLock};
+use crate::agent::logind::{self, Announcements, ShutdownLock};
 use crate::journal::EndedByNode;
 use crate::limits;
 use crate::pod::resources::is_critical;
 use crate::shutdown::{self, RunningPod, ShutdownGrace, Step};
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// Reason of pods that end with the machine, as the kubelet writes it.
@@ -43,6 +46,11 @@ impl Ending {
         self.began_at.is_some()
     }
 
+    /// Takes back the end, unless the agent itself was told to stop. Returns true if it has done so.
+    fn cancel(&mut self) -> bool {
+        !self.is_signalled && self.began_at.take().is_some()
+    }
+
     pub(super) fn is_signalled(&self) -> bool {
         self.is_signalled
     }
@@ -57,15 +65,12 @@ impl Driver {
         }
         let events = self.own_events.clone();
         self.tasks.spawn(async move {
-            match ShutdownLock::take(delay).await {
-                Ok(lock) => drop(events.send(Event::Locked(lock)).await),
-                Err(error) => tracing::warn!(%error, "cannot delay the machine's shutdown until pods have ended"),
-            }
-            while let Err(error) = logind::announced().await {
+            take_lock(delay, &events).await;
+            loop {
+                let Err(error) = follow_machine(delay, &events).await;
                 tracing::warn!(%error, "cannot listen for the machine's shutdown");
                 tokio::time::sleep(limits::SHUTDOWN_RETRY_DELAY).await;
             }
-            let _ = events.send(Event::MachineEnds).await;
         });
     }
 
@@ -90,6 +95,21 @@ impl Driver {
             self.ending.began_at = Some(Instant::now());
             self.set_health(false, String::new());
         }
+    }
+
+    /// Takes pods again after a cancelled shutdown. Ended pods stay ended, but static ones start afresh.
+    pub(super) fn cancel_end(&mut self) {
+        if !self.ending.cancel() {
+            return;
+        }
+        tracing::info!("the machine's shutdown was cancelled");
+        for state in self.pods.values_mut() {
+            if state.observed.journal.is_static && state.observed.ended_by_node.is_some() {
+                (state.is_assigned, state.is_retiring, state.is_dirty) = (false, true, true);
+            }
+        }
+        // The next list sets the node's health.
+        self.list_at = Instant::now();
     }
 
     /// Takes the next step of the end. Returns true when the agent can end, too.
@@ -129,6 +149,44 @@ impl Driver {
                 }
                 is_told && self.ending.is_signalled
             }
+        }
+    }
+}
+
+async fn take_lock(delay: Duration, events: &mpsc::Sender<Event>) {
+    match ShutdownLock::take(delay).await {
+        Ok(lock) => drop(events.send(Event::Locked(lock)).await),
+        Err(error) => tracing::warn!(%error, "cannot delay the machine's shutdown until pods have ended"),
+    }
+}
+
+/// Passes logind's signals on. After a cancelled shutdown, the next one needs a new lock.
+async fn follow_machine(delay: Duration, events: &mpsc::Sender<Event>) -> std::io::Result<Infallible> {
+    let mut announcements = Announcements::listen()?;
+    loop {
+        if announcements.next().await? {
+            let _ = events.send(Event::MachineEnds).await;
+        } else {
+            let _ = events.send(Event::MachineStays).await;
+            take_lock(delay, events).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cancelled_shutdown_does_not_take_back_a_signal() {
+        for is_signalled in [false, true] {
+            let mut ending = Ending {
+                began_at: Some(Instant::now()),
+                is_signalled,
+                ..Ending::default()
+            };
+            assert_eq!(ending.cancel(), !is_signalled);
+            assert_eq!(ending.has_begun(), is_signalled);
         }
     }
 }

@@ -103,6 +103,8 @@ enum Event {
     Locked(ShutdownLock),
     /// The machine is being switched off.
     MachineEnds,
+    /// The machine's shutdown was cancelled.
+    MachineStays,
     /// A probe ended.
     Probed {
         uid: String,
@@ -387,6 +389,7 @@ impl Driver {
             Event::MirrorChanged(name) => self.on_mirror_changed(&name),
             Event::Locked(lock) => self.hold_machine(lock),
             Event::MachineEnds => self.begin_end(),
+            Event::MachineStays => self.cancel_end(),
             Event::Probed {
                 uid,
                 container_id,
