@@ -20,6 +20,8 @@ use trireme_proto::api::core::v1::{HostPathVolumeSource, PersistentVolume, Persi
 const LOCAL_VOLUME_NODE: &str = "trireme.io/local-volume-node";
 /// Name of the entry in a volume's mark that says that a disk of its own was mounted there.
 const OWN_DISK: &str = "own-disk";
+/// Name of the entry that says the same of the directory of all volumes.
+const COMMON_DISK: &str = "common-disk";
 
 /// Place of a persistent volume on the node.
 #[derive(Clone, Debug, PartialEq)]
@@ -224,8 +226,29 @@ pub(super) fn make(directory: &Path) -> io::Result<()> {
     let mut mark = mark_of(directory);
     if has_own_device(directory)? {
         mark.push(OWN_DISK);
+    } else if directory.parent().map_or(Ok(false), has_own_device)? {
+        mark.push(COMMON_DISK);
     }
     std::fs::create_dir_all(mark)
+}
+
+/// Fails while a disk with the volume's data is not mounted. The volume would count as removed although its data stays.
+fn require_disk(directory: &Path) -> io::Result<()> {
+    // An administrator has copied the data back.
+    if std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Ok(());
+    }
+    for (place, name) in directory.ancestors().zip([OWN_DISK, COMMON_DISK]) {
+        let mark = mark_of(directory).join(name);
+        if mark.exists() && !has_own_device(place).unwrap_or(false) {
+            return Err(io::Error::other(format!(
+                "the disk at {} is not mounted; mount it, or remove {} to leave the data on it",
+                place.display(),
+                mark.display()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Removes the directory of a deleted volume with all data. Deletes nothing below a mount.
@@ -234,6 +257,9 @@ pub(crate) fn remove(layout: &Layout, volume: &PersistentVolume) -> io::Result<(
         return Err(io::Error::other("the volume is not a directory of this agent"));
     }
     let directory = own_directory(layout, volume)?;
+    if !directory.is_symlink() {
+        require_disk(&directory)?;
+    }
     remove_tree(&mark_of(&directory))?;
     // An administrator has moved the data to another disk. That stays mounted, with the data.
     if directory.is_symlink() {
@@ -474,5 +500,28 @@ mod tests {
         // An administrator has copied the data back.
         std::fs::write(volume.join("table"), "rows").unwrap();
         make(&volume).unwrap();
+    }
+
+    #[test]
+    fn a_volume_is_not_removed_without_its_disk() {
+        if !nix::unistd::geteuid().is_root() {
+            eprintln!("NOT TESTED: mounting needs root");
+            return;
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let layout = Layout::new(directory.path().to_owned());
+        let volume = layout.volumes().join("pvc-1");
+        for (place, mark) in [(&volume, OWN_DISK), (&layout.volumes(), COMMON_DISK)] {
+            std::fs::create_dir_all(place).unwrap();
+            let (kind, flags) = (Some("tmpfs"), nix::mount::MsFlags::empty());
+            nix::mount::mount(kind, place, kind, flags, None::<&str>).unwrap();
+            let with_disk = make(&volume).and_then(|()| require_disk(&volume));
+            crate::mounts::unmount(place).unwrap();
+            with_disk.unwrap();
+            let error = remove(&layout, &own("/pvc-1")).unwrap_err();
+            assert!(error.to_string().contains("is not mounted"));
+            std::fs::remove_dir(mark_of(&volume).join(mark)).unwrap();
+            remove(&layout, &own("/pvc-1")).unwrap();
+        }
     }
 }
