@@ -15,20 +15,20 @@ const MOUNTINFO_PATH: usize = 4;
 /// # Errors
 /// Fails if something is still mounted. Do not delete the directory then.
 pub(crate) fn unmount_below(directory: &Path) -> io::Result<()> {
-    unmount_except(directory, None)
+    unmount_except(directory, &[])
 }
 
 /// Does the same, but leaves the mounts at and below `kept`.
-pub(crate) fn unmount_except(directory: &Path, kept: Option<&Path>) -> io::Result<()> {
+pub(crate) fn unmount_except(directory: &Path, kept: &[&Path]) -> io::Result<()> {
     let directory = match directory.canonicalize() {
         Ok(directory) => directory,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
     };
-    let kept = kept.and_then(|kept| kept.canonicalize().ok());
+    let kept: Vec<PathBuf> = kept.iter().filter_map(|kept| kept.canonicalize().ok()).collect();
     let mounted = || {
         let mut paths = below(&directory)?;
-        paths.retain(|path| kept.as_ref().is_none_or(|kept| !path.starts_with(kept)));
+        paths.retain(|path| !kept.iter().any(|kept| path.starts_with(kept)));
         io::Result::Ok(paths)
     };
     let mut outcome = Ok(());

@@ -540,9 +540,11 @@ async fn prepare_pulls(config: &AgentConfig, layout: &Layout, runtime: &dyn Runt
     };
     let records = PullRecords::open(layout.pull_records());
     if let Ok(images) = runtime.images().await {
+        records.repair(&images);
         records.retain(&images.into_iter().map(|image| image.id).collect());
     }
-    Ok(Pulls::new(records, providers))
+    let directories = [layout.kubelet().root(), crate::kubelet_directory::STANDARD.as_ref()];
+    Ok(Pulls::new(records, providers.with_docker_config(&directories)))
 }
 
 /// Imports the operator's image archives.
@@ -599,10 +601,10 @@ pub async fn teardown(config: &AgentConfig) -> Result<(), AgentError> {
             let _ = plugin_directories(config, &layout).uninstall();
         }
     }
-    // The caller may delete the data directory next. A disk for persistent volumes is the administrator's, and stays.
+    // The caller may delete the data directory next. A disk for persistent volumes or images is the administrator's, and stays.
     let unmounted = unmount_below(layout.kubelet().root());
     unmounted
-        .and_then(|()| crate::mounts::unmount_except(layout.root(), Some(&layout.volumes())))
+        .and_then(|()| crate::mounts::unmount_except(layout.root(), &[&layout.volumes(), &layout.containerd()]))
         .map_err(unusable)
 }
 

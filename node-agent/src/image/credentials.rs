@@ -67,7 +67,20 @@ impl Keyring {
             (None, Some(text)) => serde_json::from_slice(text),
             (None, None) => return Err(UnusableSecret),
         };
-        for (location, entry) in entries.map_err(|_| UnusableSecret)? {
+        self.add_entries(entries.map_err(|_| UnusableSecret)?)
+    }
+
+    /// Reads Docker's `config.json`. Returns `None` if it is invalid.
+    pub(super) fn of_config(text: &[u8]) -> Option<Self> {
+        let mut keyring = Self::default();
+        keyring
+            .add_entries(serde_json::from_slice::<DockerConfig>(text).ok()?.auths)
+            .ok()?;
+        Some(keyring)
+    }
+
+    fn add_entries(&mut self, entries: BTreeMap<String, Entry>) -> Result<(), UnusableSecret> {
+        for (location, entry) in entries {
             let credentials = entry.credentials().ok_or(UnusableSecret)?;
             self.entries.push((key_of(&location), credentials));
         }

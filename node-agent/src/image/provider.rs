@@ -1,8 +1,8 @@
-//! Credentials from plugins: programs that get short-lived passwords for the registries of clouds.
+//! The node's credentials: Docker's `config.json`, and plugins that get short-lived passwords for the registries of clouds.
 //!
 //! Configuration, requests and responses are those of the kubelet's credential providers (version 1).
 
-use super::credentials::{RegistryCredentials, best_matches, matches_registry};
+use super::credentials::{Keyring, RegistryCredentials, best_matches, matches_registry};
 use super::reference::{normalise, repository_of};
 use crate::limits;
 use serde::{Deserialize, Serialize};
@@ -120,6 +120,8 @@ struct Provider {
 #[derive(Default)]
 pub(crate) struct CredentialProviders {
     providers: Vec<Provider>,
+    /// Places of Docker's `config.json`. The first valid file counts.
+    docker_configs: Vec<PathBuf>,
 }
 
 impl std::fmt::Debug for CredentialProviders {
@@ -150,13 +152,37 @@ impl CredentialProviders {
         let providers = providers.map(|config| Provider::new(config, directory).map_err(&invalid));
         Ok(Self {
             providers: providers.collect::<Result<_, _>>()?,
+            docker_configs: Vec::new(),
         })
+    }
+
+    /// Looks for Docker's `config.json` in these directories, at each pull.
+    pub(crate) fn with_docker_config(self, directories: &[&Path]) -> Self {
+        let files = directories.iter().map(|directory| directory.join("config.json"));
+        Self {
+            docker_configs: files.collect(),
+            ..self
+        }
+    }
+
+    async fn docker_keyring(&self) -> Keyring {
+        for file in &self.docker_configs {
+            let Ok(text) = tokio::fs::read(file).await else {
+                continue;
+            };
+            if let Some(keyring) = Keyring::of_config(&text) {
+                return keyring;
+            }
+            tracing::warn!(file = %file.display(), "ignored an invalid file of registry credentials");
+        }
+        Keyring::default()
     }
 
     /// Returns the credentials to try for an image, in order. Plugins that fail are left out.
     pub(crate) async fn of_image(&self, image: &str) -> Vec<RegistryCredentials> {
         let Ok(name) = normalise(image) else { return Vec::new() };
-        let mut found = Vec::new();
+        let keyring = self.docker_keyring().await;
+        let mut found: Vec<_> = keyring.of_image(image).into_iter().cloned().collect();
         for provider in &self.providers {
             let mut patterns = provider.config.match_images.iter();
             if patterns.any(|pattern| matches_registry(pattern, repository_of(&name))) {
@@ -353,5 +379,16 @@ echo "{\"kind\": \"CredentialProviderResponse\", \"apiVersion\": \"credentialpro
                 .to_string();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[tokio::test]
+    async fn dockers_configuration_is_read_at_each_pull() {
+        let directory = tempfile::tempdir().unwrap();
+        let providers = CredentialProviders::default().with_docker_config(&[directory.path()]);
+        assert!(providers.of_image("a.b/web:1").await.is_empty());
+        let text = r#"{"auths":{"a.b":{"username":"ann","password":"secret"}}}"#;
+        std::fs::write(directory.path().join("config.json"), text).unwrap();
+        assert_eq!(providers.of_image("a.b/web:1").await[0].username, "ann");
+        assert!(providers.of_image("c.d/web:1").await.is_empty());
     }
 }

@@ -5,6 +5,7 @@
 
 use super::{RegistryCredentials, repository_of, runtime_name};
 use crate::paths::replace_file;
+use crate::runtime::ImageInfo;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +37,16 @@ struct Content {
     /// Content of the operator's archives at their last import, by path.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     archives: BTreeMap<String, Tags>,
+    /// Records were lost, so any image without one may be private. [`PullRecords::repair`] ends this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_damaged: bool,
+}
+
+impl Content {
+    /// Returns true if an image with this name may be private although it has no record.
+    fn may_be_private(&self, name: &str) -> bool {
+        self.is_damaged || self.unfinished.contains(name)
+    }
 }
 
 /// The records. Clones share them.
@@ -82,10 +93,19 @@ impl State {
 }
 
 impl PullRecords {
-    /// Reads the records of an earlier agent. Damaged ones are as good as none.
+    /// Reads the records of an earlier agent.
     pub(crate) fn open(file: PathBuf) -> Self {
-        let text = std::fs::read(&file).unwrap_or_default();
-        let content = serde_json::from_slice(&text).unwrap_or_default();
+        let content = match std::fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
+            Ok(content) => content,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Content::default(),
+            Err(error) => {
+                tracing::warn!(file = %file.display(), %error, "cannot read the records of pulls; pods must pull their images again");
+                Content {
+                    is_damaged: true,
+                    ..Content::default()
+                }
+            }
+        };
         Self {
             file: Some(file),
             state: Arc::new(Mutex::new(State {
@@ -126,7 +146,7 @@ impl PullRecords {
         let name = runtime_name(image).unwrap_or_default();
         match content.images.get(id) {
             Some(names) => names.get(repository_of(&name)).is_some_and(|access| access.anyone),
-            None => !content.unfinished.contains(&name),
+            None => !content.may_be_private(&name),
         }
     }
 
@@ -147,10 +167,7 @@ impl PullRecords {
     pub(crate) fn keep_open(&self, id: &str, names: &[String], image: &str) {
         let Ok(name) = runtime_name(image) else { return };
         self.change(|State { content, .. }| {
-            let is_being_pulled = names
-                .iter()
-                .chain([&name])
-                .any(|name| content.unfinished.contains(name));
+            let is_being_pulled = names.iter().chain([&name]).any(|name| content.may_be_private(name));
             if !is_being_pulled && !content.images.contains_key(id) {
                 let accesses = content.images.entry(id.to_owned()).or_default();
                 for name in names.iter().chain([&name]) {
@@ -213,7 +230,7 @@ impl PullRecords {
         let Ok(name) = runtime_name(image) else { return };
         self.change(|state| {
             let content = &mut state.content;
-            let is_new = !content.images.contains_key(id);
+            let is_new = !content.is_damaged && !content.images.contains_key(id);
             let accesses = content.images.entry(id.to_owned()).or_default();
             // Other names of the same content were there without a record, so they serve every pod.
             let was_there = |other: &&String| is_new && **other != name && !content.unfinished.contains(*other);
@@ -229,6 +246,22 @@ impl PullRecords {
                 Tried::InVain => {}
             }
             state.settle(&name);
+        });
+    }
+
+    /// Replaces lost records. A name with a digest was pulled, and serves a pod only after that pod's own pull. Others were imported.
+    pub(crate) fn repair(&self, images: &[ImageInfo]) {
+        self.change(|State { content, .. }| {
+            if !std::mem::take(&mut content.is_damaged) {
+                return;
+            }
+            for image in images.iter().filter(|image| !image.digests.is_empty()) {
+                let accesses = content.images.entry(image.id.clone()).or_default();
+                for repository in image.names.iter().map(|name| repository_of(name)) {
+                    let is_pulled = image.digests.iter().any(|name| repository_of(name) == repository);
+                    accesses.entry(repository.to_owned()).or_default().anyone |= !is_pulled;
+                }
+            }
         });
     }
 
@@ -344,5 +377,27 @@ mod tests {
         std::fs::remove_dir(&file).unwrap();
         records.begin("a.b/private:1").unwrap();
         assert!(!PullRecords::open(file).is_open("id", "a.b/private:1"));
+    }
+
+    #[test]
+    fn damaged_records_open_no_pulled_image() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("pulls.json");
+        std::fs::write(&file, "{").unwrap();
+        PullRecords::open(file.clone()).note_archive(Path::new("web.tar"), Tags::new());
+        let records = PullRecords::open(file.clone());
+        records.keep_open("id", &[], "a.b/private:1");
+        assert!(!records.is_open("id", "a.b/private:1"));
+        records.repair(&[ImageInfo {
+            id: "id".to_owned(),
+            names: names(&["a.b/private:1", "a.b/imported:1"]),
+            digests: names(&["a.b/private@sha256:1"]),
+            user: crate::runtime::ImageUser::Id(0),
+            size_bytes: 0,
+            is_pinned: false,
+        }]);
+        let records = PullRecords::open(file);
+        assert!(!records.is_open("id", "a.b/private:1"));
+        assert!(records.is_open("id", "a.b/imported:1") && records.is_open("other", "a.b/other:1"));
     }
 }
