@@ -480,11 +480,6 @@ impl OperationContext {
     }
 
     async fn write_volumes(&self, order: Order) -> Result<(), OrderFailure> {
-        let _permit = self
-            .permits
-            .for_operation(&order.identity.namespace, Some(&Operation::PrepareVolumes))
-            .await;
-        self.mount_images(&order).await?;
         let (layout, node) = (self.layout.clone(), Arc::clone(&self.node));
         let tokens = match &order.pod {
             Some(pod) => {
@@ -496,6 +491,12 @@ impl OperationContext {
             None => Ok(PodTokens::new()),
         };
         let tokens = tokens.map_err(|message| failure("FailedMount", message))?;
+        // The permit comes after the tokens: a wait for silent servers must not delay the starts of other pods.
+        let _permit = self
+            .permits
+            .for_operation(&order.identity.namespace, Some(&Operation::PrepareVolumes))
+            .await;
+        self.mount_images(&order).await?;
         let prepared = tokio::task::spawn_blocking(move || {
             let Some(pod) = &order.pod else { return Ok(()) };
             let sources = volume::Sources {

@@ -75,7 +75,7 @@ impl OperationContext {
         let resolved = async {
             self.await_policies(order).await?;
             self.require_volumes(&container).await?;
-            self.require_mounts(order, &container)?;
+            self.require_mounts(order, &container).await?;
             let image = self.resolve_image(order, &mut container).await?;
             self.tell_missing_isolation(order, &container);
             self.tell_missing_labels(order, &name);
@@ -127,17 +127,23 @@ impl OperationContext {
     }
 
     /// Fails if a volume of a driver or an NFS export is not mounted any more. The container would write to the node's disk.
-    fn require_mounts(&self, order: &Order, container: &ContainerConfig) -> Result<(), OrderFailure> {
-        let Some(pod) = order.pod.as_deref() else { return Ok(()) };
-        let (identity, references) = (&order.identity, order.references());
-        let mut bare = self.plugins.volumes.unserved(pod, identity, &references);
-        let volumes = spec_of(pod).volumes.iter();
-        let exports = volumes.filter_map(|volume| NfsMount::of(&references, &self.layout, identity, volume));
-        bare.extend(
-            exports
-                .map(|export| export.path)
-                .filter(|path| !is_mount_point(path).unwrap_or(true)),
-        );
+    async fn require_mounts(&self, order: &Order, container: &ContainerConfig) -> Result<(), OrderFailure> {
+        let Some(pod) = order.pod.clone().filter(|_| !container.mounts.is_empty()) else {
+            return Ok(());
+        };
+        let (identity, references) = (order.identity.clone(), order.references());
+        let (plugins, layout) = (self.plugins.clone(), self.layout.clone());
+        let bare = blocking(move || {
+            let mut bare = plugins.volumes.unserved(&pod, &identity, &references);
+            let volumes = spec_of(&pod).volumes.iter();
+            let exports = volumes.filter_map(|volume| NfsMount::of(&references, &layout, &identity, volume));
+            let paths = exports.map(|export| export.path);
+            bare.extend(paths.filter(|path| !is_mount_point(path).unwrap_or(true)));
+            Ok(bare)
+        });
+        let bare = bare
+            .await
+            .map_err(|error| failure("CreateContainerConfigError", error.to_string()))?;
         match container.mounts.iter().find(|mount| bare.contains(&mount.host_path)) {
             Some(mount) => Err(failure(
                 VOLUME_NOT_MOUNTED,

@@ -2,7 +2,7 @@
 //!
 //! Servers create them. Each is kept until it is due for renewal, so that an agent asks rarely.
 
-use crate::limits::{POD_TOKENS_MAX, TOKEN_RENEWAL_PERCENT, TOKEN_RENEWAL_PERIOD_MAX};
+use crate::limits::{POD_TOKENS_MAX, POD_TOKENS_TIMEOUT, TOKEN_RENEWAL_PERCENT, TOKEN_RENEWAL_PERIOD_MAX};
 use crate::paths::open_shared;
 use crate::pod::spec::spec_of;
 use crate::runtime::PodIdentity;
@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::time::Instant;
 use trireme_proto::api::core::v1::{Pod, ServiceAccountTokenProjection};
 use trireme_proto::v1;
 
@@ -91,12 +92,13 @@ impl Tokens {
         volumes: Option<&Path>,
     ) -> Result<PodTokens, String> {
         let mut tokens = PodTokens::new();
+        let deadline = Instant::now() + POD_TOKENS_TIMEOUT;
         for (wanted, file) in all_wanted(pod) {
             let now = wall_now().seconds();
             let known = self.known(&identity.uid, &wanted);
             let token = match known.clone().filter(|known| !known.is_due(now)) {
                 Some(known) => known.token,
-                None => match self.request(identity, &wanted).await {
+                None => match until(deadline, self.request(identity, &wanted)).await {
                     Ok(issued) => issued.token,
                     Err(error) => known
                         .filter(|known| now < known.expires_at)
@@ -187,6 +189,12 @@ impl Tokens {
     }
 }
 
+/// Fails a request at the deadline.
+async fn until(deadline: Instant, request: impl Future<Output = Result<Issued, String>>) -> Result<Issued, String> {
+    let in_time = tokio::time::timeout_at(deadline, request).await;
+    in_time.map_err(|_| format!("no response in {} s", POD_TOKENS_TIMEOUT.as_secs()))?
+}
+
 /// Returns the time of renewal: after 80 % of the validity, and at least once a day.
 fn renewal_of(now: i64, expires_at: i64) -> i64 {
     let validity = Duration::from_secs(u64::try_from(expires_at.saturating_sub(now)).unwrap_or(0));
@@ -259,5 +267,11 @@ mod tests {
             expires_at: 300,
         };
         assert_eq!([99, 100, 200].map(|now| issued.is_due(now)), [true, false, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_to_silent_servers_ends() {
+        let ended = until(Instant::now() + POD_TOKENS_TIMEOUT, std::future::pending()).await;
+        assert_eq!(ended.unwrap_err(), "no response in 15 s");
     }
 }

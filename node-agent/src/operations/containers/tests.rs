@@ -251,7 +251,11 @@ async fn a_container_does_not_start_on_a_volume_that_is_not_mounted() {
             mounts: vec![mount],
             ..ContainerConfig::default()
         };
-        let refused = bench.context.require_mounts(&bench.order, &container).unwrap_err();
+        let refused = bench
+            .context
+            .require_mounts(&bench.order, &container)
+            .await
+            .unwrap_err();
         assert_eq!(refused.reason, VOLUME_NOT_MOUNTED, "{source}");
     }
 }
@@ -669,4 +673,26 @@ async fn the_variables_of_an_image_count_as_the_containers_own() {
         .runtime
         .set_image_words_bytes(limits::EXPANDED_WORDS_MAX_BYTES + 1);
     assert_eq!(bench.start().await.unwrap_err().reason, "CreateContainerConfigError");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_for_a_token_needs_no_permit() {
+    let mut bench = bench(None, None);
+    let volume = r#"{"name":"api","projected":{"sources":[{"serviceAccountToken":{"path":"token"}}]}}"#;
+    let text = format!(r#"{{"spec":{{"containers":[],"volumes":[{volume}]}}}}"#);
+    let pod: Pod = trireme_proto::json::decode(text.as_bytes()).unwrap().value;
+    bench.order.pod = Some(Arc::new(pod));
+    let mut held = Vec::new();
+    for _ in 0..limits::OPERATIONS_IN_PARALLEL_MAX {
+        held.push(
+            bench
+                .context
+                .permits
+                .for_operation(&bench.order.identity.namespace, None)
+                .await,
+        );
+    }
+    let written = futures::FutureExt::now_or_never(bench.context.write_volumes(bench.order));
+    assert!(written.unwrap().unwrap_err().message.contains("cannot get a token"));
+    drop(held);
 }
