@@ -45,6 +45,10 @@ const MASKED_PATHS: [&str; 12] = [
 /// Kernel files that are read-only for unprivileged containers, because they change the host.
 const READ_ONLY_PATHS: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
+/// User and group of the pause process, as in Kubernetes' pause image. A container that shares its user and sees it can read its
+/// `/proc`, which has no masks.
+const PAUSE_ID: i64 = 65_535;
+
 /// Exit code of a container if the runtime does not report it.
 const UNTOLD_EXIT_CODE: i32 = 137;
 
@@ -154,6 +158,8 @@ pub(super) fn sandbox_config(config: &SandboxConfig, node: &str) -> cri::PodSand
         namespace_options: Some(namespaces(config, false)),
         privileged: config.privileged,
         // Only the pause program runs there.
+        run_as_user: Some(cri::Int64Value { value: PAUSE_ID }),
+        run_as_group: Some(cri::Int64Value { value: PAUSE_ID }),
         seccomp: Some(security_profile(&SecurityProfile::RuntimeDefault)),
         ..Default::default()
     };
@@ -673,5 +679,12 @@ mod tests {
     fn an_image_cannot_call_the_restart_monitor() {
         let config = container_config(&SandboxConfig::default(), &ContainerConfig::default(), "node");
         assert_eq!(config.labels[LABEL_RESTART], "");
+    }
+
+    #[test]
+    fn the_pause_process_is_not_root() {
+        let linux = sandbox_config(&SandboxConfig::default(), "node").linux.unwrap();
+        let user = linux.security_context.unwrap().run_as_user.unwrap();
+        assert!((1..i64::from(IDS_PER_POD)).contains(&user.value));
     }
 }
