@@ -209,19 +209,29 @@ pub(crate) fn oom_score(pod: &Pod, container: &Container, machine_memory_bytes: 
         QosClass::BestEffort => return OOM_SCORE_BEST_EFFORT,
         QosClass::Burstable => {}
     }
-    let own = burstable_score(container, machine_memory_bytes);
+    let spare = spare_memory(spec);
+    let own = burstable_score(container, spare, machine_memory_bytes);
     if !is_sidecar(container) {
         return own;
     }
     // A sidecar must not be killed before the containers that need it.
     let mains = spec.containers.iter();
     mains
-        .map(|main| burstable_score(main, machine_memory_bytes))
+        .map(|main| burstable_score(main, spare, machine_memory_bytes))
         .fold(own, i64::min)
 }
 
-fn burstable_score(container: &Container, machine_memory_bytes: i64) -> i64 {
-    let request = container_requests(container).get("memory").copied().unwrap_or(0);
+/// Returns each container's equal share of the memory that `spec.resources` requests beyond the containers.
+fn spare_memory(spec: &PodSpec) -> i128 {
+    let Some(of_pod) = &spec.resources else { return 0 };
+    let memory = |amounts: Amounts| amounts.get("memory").copied().unwrap_or(0);
+    let spare = memory(requested(of_pod)) - memory(total(spec, container_requests));
+    let count = i128::try_from(all_containers(spec).count()).unwrap_or(0);
+    spare.max(0).checked_div(count).unwrap_or(0)
+}
+
+fn burstable_score(container: &Container, spare: i128, machine_memory_bytes: i64) -> i64 {
+    let request = container_requests(container).get("memory").copied().unwrap_or(0) + spare;
     // The request is in thousandths of a byte, the score in thousandths of the machine.
     let share = request.checked_div(i128::from(machine_memory_bytes)).unwrap_or(0);
     let score = 1000_i64.saturating_sub(i64::try_from(share).unwrap_or(i64::MAX));
@@ -372,5 +382,9 @@ mod tests {
         assert_eq!(score(container(&[], &[]), "system-cluster-critical"), 1000);
         let small = sidecar(container(&[("memory", "1Mi")], &[]));
         assert_eq!(oom_score(&pod(vec![container(&half, &[])], ""), &small, memory), 500);
+        let both = [container(&[("memory", "256Mi")], &[]), container(&[], &[])];
+        let mut whole = pod(both.to_vec(), "");
+        whole.spec.as_mut().unwrap().resources = container(&half, &[]).resources;
+        assert_eq!(both.map(|own| oom_score(&whole, &own, memory)), [625, 875]);
     }
 }
