@@ -7,7 +7,7 @@ use crate::pod::spec::spec_of;
 use crate::runtime::PodIdentity;
 use crate::volume::persistent;
 use sha2::{Digest as _, Sha256};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use trireme_proto::api::core::v1::{
     CsiPersistentVolumeSource, CsiVolumeSource, PersistentVolume, Pod, SecretReference,
 };
@@ -65,7 +65,14 @@ pub(crate) fn of_pod(pod: &Pod, identity: &PodIdentity, references: &References)
             ..persistent_volume(bound, source)
         })
     });
-    found.collect()
+    let mut found: Vec<DriverVolume> = found.collect();
+    // A claim is published once, however often the pod names it. Each mount in a container has its own `readOnly`.
+    let written = found.iter().filter(|volume| !volume.is_read_only);
+    let written: BTreeSet<_> = written.filter_map(|volume| volume.claim.clone()).collect();
+    for volume in &mut found {
+        volume.is_read_only &= volume.claim.as_ref().is_none_or(|claim| !written.contains(claim));
+    }
+    found
 }
 
 fn inline(name: &str, source: &CsiVolumeSource, pod: &PodIdentity) -> DriverVolume {
@@ -432,6 +439,18 @@ mod tests {
         ] {
             volumes[0].check_mode(&known).unwrap();
             assert_eq!(volumes[1].check_mode(&known).is_ok(), expected);
+        }
+    }
+
+    #[test]
+    fn a_claim_is_published_read_only_if_all_its_names_are() {
+        for second in [false, true] {
+            let twice = decoded(&json!({"spec": {"containers": [], "volumes": [
+                {"name": "a", "persistentVolumeClaim": {"claimName": "data", "readOnly": true}},
+                {"name": "b", "persistentVolumeClaim": {"claimName": "data", "readOnly": second}},
+            ]}}));
+            let volumes = of_pod(&twice, &pod().1, &references(&json!({})));
+            assert_eq!([volumes[0].is_read_only, volumes[1].is_read_only], [second; 2]);
         }
     }
 }
