@@ -71,6 +71,29 @@ impl Manifests {
                 self.pods.insert(uid.clone(), pod.clone());
             }
         }
+        self.refuse_namesakes(before);
+    }
+
+    /// Leaves one pod of each name: that of the manifest that had the name before, else that of the first.
+    fn refuse_namesakes(&mut self, before: &Self) {
+        let mut pods = std::mem::take(&mut self.pods);
+        let files = std::mem::take(&mut self.uids).into_iter();
+        let mut files: Vec<_> = files
+            .filter_map(|(path, uid)| Some((path, pods.remove(&uid)?, uid)))
+            .collect();
+        files.sort_by_key(|(path, pod, _)| {
+            let earlier = before.uids.get(path).and_then(|uid| before.pods.get(uid));
+            earlier.map(name) != Some(name(pod))
+        });
+        for (path, pod, uid) in files {
+            if self.pods.values().any(|other| name(other) == name(&pod)) {
+                let problem = format!("another manifest has the pod {}; rename or remove one", name(&pod).1);
+                self.problems.insert(path, problem);
+            } else {
+                self.pods.insert(uid.clone(), pod);
+                self.uids.insert(path, uid);
+            }
+        }
     }
 }
 
@@ -115,18 +138,26 @@ fn manifests(path: &Path) -> std::io::Result<Vec<PathBuf>> {
         return Ok(vec![path.to_owned()]);
     }
     let mut files = Vec::new();
+    // A single manifest was removed. A missing directory can be on a disk that is not mounted.
+    if has_extension(path) && !path.try_exists()? && std::path::absolute(path)?.parent().is_some_and(Path::is_dir) {
+        return Ok(files);
+    }
     for entry in std::fs::read_dir(path)? {
         let file = entry?.path();
         let is_hidden = file
             .file_name()
             .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-        let extension = file.extension().and_then(|extension| extension.to_str());
-        if !is_hidden && extension.is_some_and(|extension| EXTENSIONS.contains(&extension)) && file.is_file() {
+        if !is_hidden && has_extension(&file) && file.is_file() {
             files.push(file);
         }
     }
     files.sort();
     Ok(files)
+}
+
+fn has_extension(file: &Path) -> bool {
+    let extension = file.extension().and_then(|extension| extension.to_str());
+    extension.is_some_and(|extension| EXTENSIONS.contains(&extension))
 }
 
 /// Makes the pod of a manifest one of this node. Its uid follows from its content, so that a changed manifest is another pod.
@@ -347,6 +378,31 @@ mod tests {
         let pods = PodsByUid::from([(uid, pod)]);
         for is_live in [true, false] {
             assert_eq!(compare(&pods, &[&mirror], |_| is_live).1.len(), usize::from(is_live));
+        }
+    }
+
+    #[test]
+    fn a_name_stays_with_its_first_manifest() {
+        let directory = tempfile::tempdir().unwrap();
+        let source = StaticPods {
+            path: directory.path().to_owned(),
+            read,
+        };
+        let [before, mut found] = ["b.yaml", "a.yaml"].map(|file| {
+            std::fs::write(source.path.join(file), "proxy").unwrap();
+            source.read_all("n1", "now").unwrap()
+        });
+        found.keep(&before);
+        assert_eq!(found.pods, before.pods);
+        assert!(found.problems.contains_key(&source.path.join("a.yaml")));
+    }
+
+    #[test]
+    fn a_removed_single_manifest_has_no_pod() {
+        let directory = tempfile::tempdir().unwrap();
+        assert!(versions(&directory.path().join("proxy.yaml")).unwrap().is_empty());
+        for unreadable in ["manifests", "manifests/proxy.yaml"] {
+            versions(&directory.path().join(unreadable)).unwrap_err();
         }
     }
 }

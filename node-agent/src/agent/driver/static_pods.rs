@@ -39,10 +39,10 @@ impl Driver {
 
     /// Replaces the static pods.
     pub(super) fn take_manifests(&mut self, mut found: Manifests) {
+        found.keep(&self.static_pods.manifests);
         for (path, problem) in &found.problems {
             tracing::error!(path = %path.display(), problem, "a static pod cannot be started");
         }
-        found.keep(&self.static_pods.manifests);
         let ended = self
             .pods
             .iter_mut()
