@@ -4,7 +4,7 @@
 //! the same time. Devices and sockets are left out: they need privileges, and the process runtime does not need them.
 
 use super::ImageError;
-use super::capabilities::FileCapabilities;
+use super::capabilities::{FileCapabilities, LayerReader};
 use crate::limits;
 use crate::paths::UnsafePath;
 use std::collections::VecDeque;
@@ -101,7 +101,8 @@ pub(crate) fn unpack_layer(
     budget_bytes: u64,
     attributes: Attributes,
 ) -> Result<u64, ImageError> {
-    let mut archive = tar::Archive::new(layer);
+    let layer = LayerReader::new(layer);
+    let mut archive = tar::Archive::new(&layer);
     let mut budget = budget_bytes;
     let entries = archive.entries().map_err(ImageError::io("read a layer for", root))?;
     for (count, entry) in entries.enumerate() {
@@ -114,12 +115,20 @@ pub(crate) fn unpack_layer(
         budget = budget.checked_sub(entry.size()).ok_or_else(|| ImageError::TooLarge {
             detail: format!("more than {} bytes", limits::IMAGE_UNPACKED_MAX_BYTES),
         })?;
-        unpack_entry(&mut entry, root, attributes)?;
+        unpack_entry(&mut entry, root, attributes, layer.begin_entry())?;
+        layer
+            .end_entry(&mut entry)
+            .map_err(ImageError::io("read a layer for", root))?;
     }
     Ok(budget)
 }
 
-fn unpack_entry<R: Read>(entry: &mut tar::Entry<'_, R>, root: &Path, attributes: Attributes) -> Result<(), ImageError> {
+fn unpack_entry<R: Read>(
+    entry: &mut tar::Entry<'_, R>,
+    root: &Path,
+    attributes: Attributes,
+    capabilities: Option<FileCapabilities>,
+) -> Result<(), ImageError> {
     let path = entry
         .path()
         .map_err(ImageError::io("read a layer for", root))?
@@ -144,7 +153,7 @@ fn unpack_entry<R: Read>(entry: &mut tar::Entry<'_, R>, root: &Path, attributes:
     let mode = entry.header().mode().unwrap_or(0o755);
     if kind.is_dir() {
         make_directory(&target, mode & 0o777)?;
-        return take_owner(entry, &target, attributes, mode);
+        return take_owner(entry, &target, attributes, mode, capabilities);
     }
     if !(kind.is_file() || kind.is_symlink() || kind.is_hard_link()) {
         return Ok(());
@@ -155,13 +164,13 @@ fn unpack_entry<R: Read>(entry: &mut tar::Entry<'_, R>, root: &Path, attributes:
         std::io::copy(entry, &mut file).map_err(ImageError::io("write", &target))?;
         file.set_permissions(std::fs::Permissions::from_mode(mode & 0o777 | 0o400))
             .map_err(ImageError::io("set the mode of", &target))?;
-        return take_owner(entry, &target, attributes, mode);
+        return take_owner(entry, &target, attributes, mode, capabilities);
     }
     let link = entry.link_name().map_err(ImageError::io("read a layer for", root))?;
     let link = link.ok_or_else(|| ImageError::malformed(format!("{} links nowhere", path.display())))?;
     if kind.is_symlink() {
         std::os::unix::fs::symlink(&link, &target).map_err(ImageError::io("link", &target))?;
-        return take_owner(entry, &target, attributes, mode);
+        return take_owner(entry, &target, attributes, mode, capabilities);
     }
     // The source of a hard link must be inside the root. If it is a link, it is not followed.
     if link.components().any(|component| component == Component::ParentDir) {
@@ -176,10 +185,11 @@ fn unpack_entry<R: Read>(entry: &mut tar::Entry<'_, R>, root: &Path, attributes:
 
 /// Gives an unpacked file the owner, all permission bits and the capabilities that it has in the image.
 fn take_owner<R: Read>(
-    entry: &mut tar::Entry<'_, R>,
+    entry: &tar::Entry<'_, R>,
     target: &Path,
     attributes: Attributes,
     mode: u32,
+    capabilities: Option<FileCapabilities>,
 ) -> Result<(), ImageError> {
     if attributes == Attributes::Own {
         return Ok(());
@@ -193,7 +203,7 @@ fn take_owner<R: Read>(
     // A change of the owner clears the bits for set-user-ID and set-group-ID.
     std::fs::set_permissions(target, std::fs::Permissions::from_mode(mode & 0o7777))
         .map_err(ImageError::io("set the mode of", target))?;
-    let set = FileCapabilities::of_entry(entry).map_or(Ok(()), |found| found.set(target));
+    let set = capabilities.map_or(Ok(()), |found| found.set(target));
     set.map_err(ImageError::io("set the capabilities of", target))
 }
 
@@ -409,5 +419,35 @@ mod tests {
         ));
         let rest = unpack_layer(bytes.as_slice(), directory.path(), 5, Attributes::Own).unwrap();
         assert_eq!(rest, 0);
+    }
+
+    #[test]
+    fn capabilities_can_have_the_byte_of_a_line_feed() {
+        if !nix::unistd::geteuid().is_root() {
+            eprintln!("NOT TESTED: setting capabilities needs root");
+            return;
+        }
+        // CAP_DAC_OVERRIDE and CAP_FOWNER.
+        let mut value = [0; 20];
+        value[4] = b'\n';
+        let files = [
+            ("before", None),
+            ("program", FileCapabilities::parse(&value)),
+            ("after", None),
+        ];
+        let mut builder = tar::Builder::new(Vec::new());
+        for (name, capabilities) in files {
+            if let Some(capabilities) = capabilities {
+                capabilities.append_to(&mut builder).unwrap();
+            }
+            let mut header = tar::Header::new_ustar();
+            header.set_size(3);
+            builder.append_data(&mut header, name, &b"abc"[..]).unwrap();
+        }
+        let (directory, bytes) = (tempfile::tempdir().unwrap(), builder.into_inner().unwrap());
+        unpack_layer(bytes.as_slice(), directory.path(), 9, Attributes::OfImage).unwrap();
+        for (name, capabilities) in files {
+            assert_eq!(FileCapabilities::of_file(&directory.path().join(name)), capabilities);
+        }
     }
 }
