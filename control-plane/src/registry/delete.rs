@@ -94,7 +94,7 @@ impl Registry {
     ) -> Result<Deleted, ApiError> {
         permit.require(&[Verb::Delete], ops.info(), Subresource::None, key)?;
         options.check()?;
-        let mut deleted = self.delete_permitted(permit, ops, key, options).await?;
+        let mut deleted = self.delete_permitted(permit, ops, key, None, options).await?;
         if has_converter(ops.info()) && permit.request_info().is_some() {
             deleted.stored = self.shown(ops, &deleted).await?;
         }
@@ -112,12 +112,13 @@ impl Registry {
         Ok(stored.shown_by(of_version))
     }
 
-    /// Does the same for a caller that has checked the permission.
+    /// Does the same for a caller that has checked the permission. An object with another uid than `listed_uid` counts as missing.
     pub(super) async fn delete_permitted(
         &self,
         permit: &Permit,
         ops: &'static dyn KindOps,
         key: &ObjectKey,
+        listed_uid: Option<&str>,
         options: &DeleteOptions,
     ) -> Result<Deleted, ApiError> {
         let now = self.environment.timestamp();
@@ -128,6 +129,9 @@ impl Registry {
         let changed = self
             .change(permit, ops, key, attempts, |current| {
                 let before = &**current.object()?;
+                if listed_uid.is_some_and(|uid| uid != before.metadata().uid) {
+                    return Err(ApiError::not_found(ops.info(), &key.name));
+                }
                 require_own_record(permit, before)?;
                 let mut change = deletion(current, options, now)?;
                 if marks_first && is_waiting_pod(before) {

@@ -46,7 +46,10 @@ impl Registry {
     }
 
     async fn delete_found(&self, permit: &Permit, stored: Stored, options: &DeleteOptions) -> Result<(), ApiError> {
-        let deleted = self.delete_permitted(permit, stored.ops(), stored.key(), options).await;
+        let uid = stored.metadata()?.uid;
+        let deleted = self
+            .delete_permitted(permit, stored.ops(), stored.key(), Some(&uid), options)
+            .await;
         match deleted {
             Err(error) if error.reason() != Reason::NotFound => Err(error),
             Ok(_) | Err(_) => Ok(()),

@@ -440,3 +440,35 @@ async fn a_deleted_storage_class_does_not_return_with_a_restart() {
     harness.registry.bootstrap().await.expect("a server starts");
     assert_eq!(reason(harness.get(group, plural, &key).await), Reason::NotFound);
 }
+
+#[tokio::test]
+async fn the_deletion_of_a_collection_spares_a_new_object_with_a_listed_name() {
+    let harness = Harness::new().await;
+    for name in ["old", "reused"] {
+        harness.create(mk_config_map(name)).await.expect("created");
+    }
+    let listed = ListRequest {
+        namespace: "default".to_owned(),
+        from: ReadFrom::Exactly(harness.revision()),
+        ..everything()
+    };
+    let (maps, options) = (ops_of("", "configmaps"), DeleteOptions::default());
+    delete(&harness, "configmaps", "reused", options.clone())
+        .await
+        .expect("deleted");
+    harness.create(mk_config_map("reused")).await.expect("created");
+
+    harness
+        .registry
+        .delete_collection(&system(), maps, &listed, &options)
+        .await
+        .expect("deleted");
+    assert_eq!(
+        reason(harness.get("", "configmaps", &in_default("old")).await),
+        Reason::NotFound
+    );
+    harness
+        .get("", "configmaps", &in_default("reused"))
+        .await
+        .expect("it stays");
+}
