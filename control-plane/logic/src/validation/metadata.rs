@@ -17,6 +17,15 @@ use crate::{
 /// Finalizers that need no domain.
 const KNOWN_FINALIZERS: &[&str] = &["foregroundDeletion", "kubernetes", "orphan"];
 
+/// Built-in groups in which Kubernetes accepts any finalizer without a domain.
+const GROUPS_WITH_PLAIN_FINALIZERS: &[&str] = &[
+    "admissionregistration.k8s.io",
+    "apiextensions.k8s.io",
+    "apiregistration.k8s.io",
+    "coordination.k8s.io",
+    "policy",
+];
+
 /// Removes fields that only the server sets. Name, namespace, labels and others stay.
 pub fn prepare_create(meta: &mut ObjectMeta) {
     meta.uid.clear();
@@ -180,9 +189,7 @@ fn finalizers(info: &KindInfo, finalizers: &[String], errors: &mut FieldErrors) 
     for name in finalizers {
         report(name, names::qualified_name(name), errors);
     }
-    // Kubernetes checks the domain only for some of its own kinds.
-    let has_own_rule = matches!(info.name_rule, NameRule::CustomObject) || info.group == "apiextensions.k8s.io";
-    if info.group != "policy" && !has_own_rule {
+    if !matches!(info.name_rule, NameRule::CustomObject) && !GROUPS_WITH_PLAIN_FINALIZERS.contains(&info.group) {
         for (index, name) in finalizers.iter().enumerate() {
             errors.index(index, |errors| finalizer_domain(name, errors));
         }
@@ -201,6 +208,21 @@ fn finalizers(info: &KindInfo, finalizers: &[String], errors: &mut FieldErrors) 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_some_groups_need_a_domain_in_finalizers() {
+        for (group, kind, is_valid) in [
+            ("admissionregistration.k8s.io", "ValidatingWebhookConfiguration", true),
+            ("apiregistration.k8s.io", "APIService", true),
+            ("coordination.k8s.io", "Lease", true),
+            ("apps", "Deployment", false),
+        ] {
+            let info = crate::kinds::by_kind(group, kind).expect("a kind").info();
+            let mut errors = FieldErrors::default();
+            finalizers(info, &["hold.example.com".to_owned()], &mut errors);
+            assert_eq!(errors.is_empty(), is_valid, "{kind}");
+        }
+    }
 
     #[test]
     fn equal_owners_count_once() {
