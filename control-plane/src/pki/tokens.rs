@@ -13,7 +13,7 @@ use trireme_store::kv::{
     Txn,
 };
 
-use super::Authorities;
+use super::{Authorities, Present};
 use crate::{environment::Environment, limits};
 
 const PREFIX: &str = "/trireme/tokens/";
@@ -116,9 +116,18 @@ struct StoredToken {
     description: String,
     #[prost(bool, tag = "5")]
     revoked: bool,
+    /// Digest of the authority with which the token ends. Earlier versions stored none.
+    #[prost(string, tag = "6")]
+    authority: String,
 }
 
 impl StoredToken {
+    /// Returns true if the token was revoked, or its authority dropped. The digest in a token's text proves nothing, because its
+    /// holder can change it.
+    fn is_revoked(&self, authorities: &Present) -> bool {
+        self.revoked || self.authority.parse().is_ok_and(|digest| !authorities.trusts(digest))
+    }
+
     fn role(&self) -> Option<TokenRole> {
         [TokenRole::Server, TokenRole::Node]
             .into_iter()
@@ -183,6 +192,7 @@ impl TokenStore {
             expires_at_seconds: now_seconds.saturating_add(i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX)),
             description: new.description,
             revoked: false,
+            authority: token.ca_digest.to_string(),
         };
         let summary = stored.summary(&token.id).expect("the role was just written");
         let put = self.replace(&token.id, 0, &stored);
@@ -201,9 +211,10 @@ impl TokenStore {
     pub async fn list(&self) -> Result<Vec<TokenSummary>, TokenError> {
         let now_seconds = self.environment.timestamp().as_second();
         let all = self.read_all().await?;
+        let authorities = self.authorities.present();
         let good = all
             .iter()
-            .filter(|(_, stored, _)| !stored.revoked && stored.expires_at_seconds > now_seconds);
+            .filter(|(_, stored, _)| !stored.is_revoked(&authorities) && stored.expires_at_seconds > now_seconds);
         Ok(good.filter_map(|(id, stored, _)| stored.summary(id)).collect())
     }
 
@@ -250,7 +261,7 @@ impl TokenStore {
         let Some(role) = stored.role() else {
             return Err(unknown);
         };
-        if stored.revoked {
+        if stored.is_revoked(&authorities) {
             return Err(TokenError::Revoked { role });
         }
         if stored.expires_at_seconds <= self.environment.timestamp().as_second() {
@@ -453,6 +464,18 @@ mod tests {
         );
         let error = tokens.revoke("none").await.expect_err("refused");
         assert!(matches!(error, TokenError::NoSuchId(_)), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_token_ends_with_its_authority_whatever_its_text_says() {
+        let (_, tokens) = tokens();
+        let mut token = make(&tokens, TokenRole::Server, 0).await;
+        let new = CertificateAuthority::create("c2", tokens.environment.timestamp()).expect("CA");
+        token.ca_digest = new.digest();
+        tokens.authorities.follow(&Arc::new(new), None).expect("replaced");
+        let error = tokens.verify(&token, TokenRole::Server).await.expect_err("refused");
+        assert!(matches!(error, TokenError::Revoked { .. }), "{error}");
+        assert!(tokens.list().await.expect("listed").is_empty());
     }
 
     #[tokio::test]
