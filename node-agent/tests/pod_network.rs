@@ -69,12 +69,16 @@ fn a_pod_cannot_fill_the_table_of_neighbours() {
     };
     send("0.0.0.0", "10.9.0.1");
     send("::", "fe80::2%eth0");
-    let neighbours = pod.namespace.command("ip neighbour");
-    assert_eq!(neighbours.matches("FAILED").count(), 2, "{neighbours}");
+    // The kernel frees such entries when the table is full, and no received packet changes them.
+    let neighbours = pod.namespace.command("ip neighbour show nud noarp");
+    assert!(
+        neighbours.contains("10.9.0.1 ") && neighbours.contains("fe80::2 "),
+        "{neighbours}"
+    );
 
     pod.namespace.command("ip address add 10.1.3.9 dev eth0");
-    pod.namespace.command("sysctl net.ipv4.neigh.eth0.mcast_solicit=3");
     pod.namespace.command("ip neighbour del 10.1.2.1 dev eth0");
+    pod.namespace.command("ip link set eth0 arp on");
     send("10.1.3.9", "10.1.2.1");
     pod.namespace.command("ip route add 10.8.0.0/24 dev eth0");
     host.namespace.command("ip address add 10.8.0.1/24 dev lo");

@@ -18,7 +18,7 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::sched::{CloneFlags, setns};
 
-use super::netlink::{Existing, Interface, Kernel, Route, is};
+use super::netlink::{Existing, Interface, Kernel, NeighbourKind, Route, is};
 use super::node_network::NodeNetwork;
 use crate::network::range::AddressRange;
 
@@ -279,7 +279,6 @@ fn configure_inside(
     has_ipv6: bool,
 ) -> Result<Vec<u8>, AttachError> {
     let name = &attachment.interface;
-    disable_solicitation(name).map_err(doing("disabling the pod's search for neighbours"))?;
     let mut kernel = Kernel::open().map_err(doing("connecting to the kernel"))?;
     let mut find = |name: &str| {
         let found = kernel
@@ -291,6 +290,11 @@ fn configure_inside(
     if has_ipv6 {
         prepare_ipv6(name).map_err(doing("preparing IPv6 in the pod"))?;
     }
+    // The kernel then frees all but the gateway's entry when the shared table of neighbours is full. It would keep those for which it
+    // searches, and those from solicitations that the pod sends to itself.
+    kernel
+        .disable_arp(interface.index)
+        .map_err(doing("disabling the pod's search for neighbours"))?;
     for index in [loopback.index, interface.index] {
         kernel
             .enable_interface(index)
@@ -399,6 +403,7 @@ pub(super) fn restore(agent: &str) -> io::Result<Vec<Record>> {
     let mut kernel = Kernel::open()?;
     let interfaces = kernel.interfaces()?;
     let routes: BTreeSet<Route> = kernel.routes()?.into_iter().collect();
+    let neighbours = kernel.neighbour_kinds()?;
     let mut records = Vec::new();
     for interface in interfaces {
         let Some(record) = Record::parse(&interface.alias).filter(|record| record.agent == agent) else {
@@ -411,6 +416,11 @@ pub(super) fn restore(agent: &str) -> io::Result<Vec<Record>> {
                 gateway: None,
                 metric: 0,
             };
+            if neighbours.get(&(interface.index, *address)) != Some(&NeighbourKind::Static)
+                && let Err(error) = restore_neighbour(&mut kernel, interface.index, *address)
+            {
+                tracing::warn!(%address, %error, "cannot restore a pod's entry in the table of neighbours");
+            }
             if routes.contains(&route) {
                 continue;
             }
@@ -424,6 +434,13 @@ pub(super) fn restore(agent: &str) -> io::Result<Vec<Record>> {
         records.push(record);
     }
     Ok(records)
+}
+
+/// Adds a pod to the table of neighbours again. The kernel cannot do that, because pods answer no ARP requests.
+fn restore_neighbour(kernel: &mut Kernel, interface: u32, address: IpAddr) -> io::Result<()> {
+    let peer = kernel.peer_of(interface)?;
+    let hardware = peer.and_then(|peer| <[u8; 6]>::try_from(peer.hardware_address).ok());
+    kernel.add_neighbour(interface, address, hardware.ok_or(Errno::ENODEV)?)
 }
 
 /// Removes the interfaces of an agent's pods, but for those to be kept.
@@ -517,16 +534,6 @@ fn filter_arp(interface: &str) -> io::Result<()> {
     std::fs::write(directory.join("arp_ignore"), "1")
 }
 
-/// Makes a pod's packets to other neighbours than its gateway fail at once. The kernel frees failed entries when the shared table
-/// is full, but not those for which it still searches.
-fn disable_solicitation(interface: &str) -> io::Result<()> {
-    std::fs::write(format!("/proc/sys/net/ipv4/neigh/{interface}/mcast_solicit"), "0")?;
-    or_without_ipv6(std::fs::write(
-        format!("/proc/sys/net/ipv6/neigh/{interface}/mcast_solicit"),
-        "0",
-    ))
-}
-
 /// Keeps a pod from posing as the host's router (CVE-2020-10749), and from reaching the host at a link-local address.
 fn disable_ipv6(interface: &str) -> io::Result<()> {
     let directory = Path::new("/proc/sys/net/ipv6/conf").join(interface);
@@ -551,6 +558,8 @@ fn prepare_ipv6(interface: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::network::lab::Lab;
+    use crate::network::plan::cases::A;
 
     fn attachment() -> Attachment {
         Attachment {
@@ -572,6 +581,22 @@ mod tests {
         for foreign in ["", "uplink", "trireme", "trireme a b c 10.1.2"] {
             assert_eq!(Record::parse(foreign), None, "{foreign:?}");
         }
+    }
+
+    #[test]
+    fn a_lost_entry_of_a_pod_in_the_table_of_neighbours_comes_back() {
+        let Some(lab) = Lab::new() else { return };
+        lab.end(A).command("ip link set eth0 address 02:00:00:00:00:07");
+        lab.node.run(|| {
+            let mut kernel = Kernel::open().unwrap();
+            let index = kernel.interface("pod0").unwrap().unwrap().index;
+            kernel
+                .set_alias(index, &format!("trireme agent sandbox eth0 {A}"))
+                .unwrap();
+            restore("agent").unwrap();
+        });
+        let entry = lab.node.command(&format!("ip neighbour show {A}"));
+        assert!(entry.contains("02:00:00:00:00:07 PERMANENT"), "{entry}");
     }
 
     #[test]

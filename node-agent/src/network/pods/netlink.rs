@@ -257,6 +257,34 @@ impl Kernel {
         self.change(RouteNetlinkMessage::SetLink(message), 0)
     }
 
+    /// Switches ARP and neighbour discovery off. This removes the interface's neighbours.
+    pub(super) fn disable_arp(&mut self, index: u32) -> io::Result<()> {
+        let mut message = LinkMessage::default();
+        message.header.index = index;
+        message.header.flags = LinkFlags::Noarp;
+        message.header.change_mask = LinkFlags::Noarp;
+        self.change(RouteNetlinkMessage::SetLink(message), 0)
+    }
+
+    /// Returns the other interface of a pair, from its network namespace.
+    pub(super) fn peer_of(&mut self, index: u32) -> io::Result<Option<Interface>> {
+        let (mut own, mut peer) = (LinkMessage::default(), LinkMessage::default());
+        own.header.index = index;
+        let Some(RouteNetlinkMessage::NewLink(own)) = self.request(RouteNetlinkMessage::GetLink(own), NLM_F_ACK)?.pop()
+        else {
+            return Ok(None);
+        };
+        for attribute in own.attributes {
+            match attribute {
+                LinkAttribute::Link(index) => peer.header.index = index,
+                LinkAttribute::LinkNetNsId(id) => peer.attributes.push(LinkAttribute::IfNetnsId(id)),
+                _ => {}
+            }
+        }
+        let answer = self.request(RouteNetlinkMessage::GetLink(peer), NLM_F_ACK)?;
+        Ok(answer.into_iter().find_map(interface))
+    }
+
     /// Replaces an interface's alias.
     pub(super) fn set_alias(&mut self, index: u32, alias: &str) -> io::Result<()> {
         let mut message = LinkMessage::default();
