@@ -423,19 +423,13 @@ impl Expressions<'_, '_> {
             Match::Answered => self.listener(),
             Match::OpenedTo(address) => self.opened_to(*address),
             Match::Undelivered(address) => {
-                // Protocol and type of the message, and where the other packet's destination is in it.
-                let (protocol, kind, offset, destination) = match address {
-                    std::net::IpAddr::V4(address) => (1, 3, 24, address.octets().to_vec()),
-                    std::net::IpAddr::V6(address) => (58, 1, 32, address.octets().to_vec()),
-                };
-                self.meta(META_PROTOCOL);
-                self.compare(EQUAL, &[protocol]);
-                self.payload_at(TRANSPORT_HEADER, 0, 1, REGISTER);
-                self.compare(EQUAL, &[kind]);
-                let length = field_length(Field::Destination, self.family);
-                self.payload_at(TRANSPORT_HEADER, offset, length, REGISTER);
-                self.compare(EQUAL, &destination);
+                // The type "destination unreachable".
+                self.icmp_type(if address.is_ipv4() { 3 } else { 1 });
+                self.quoted_destination(EQUAL, *address);
             }
+            Match::IcmpType(number) => self.icmp_type(*number),
+            Match::QuotesOtherThan(address) => self.quoted_destination(NOT_EQUAL, *address),
+            Match::NextHopFits { set, seconds } => self.add_next_hop(set, *seconds),
             Match::NotFromLoopback => {
                 self.meta(META_INTERFACE);
                 self.compare(NOT_EQUAL, &LOOPBACK.to_ne_bytes());
@@ -465,6 +459,48 @@ impl Expressions<'_, '_> {
                 self.compare(NOT_EQUAL, &0_u32.to_ne_bytes());
             }
         }
+    }
+
+    fn icmp_type(&mut self, number: u8) {
+        let protocol = match self.family {
+            Family::V4 => 1,
+            Family::V6 => 58,
+        };
+        self.meta(META_PROTOCOL);
+        self.compare(EQUAL, &[protocol]);
+        self.payload_at(TRANSPORT_HEADER, 0, 1, REGISTER);
+        self.compare(EQUAL, &[number]);
+    }
+
+    /// Compares the destination of the packet in an ICMP error.
+    fn quoted_destination(&mut self, operator: u32, address: std::net::IpAddr) {
+        let (offset, destination) = match address {
+            std::net::IpAddr::V4(address) => (24, address.octets().to_vec()),
+            std::net::IpAddr::V6(address) => (32, address.octets().to_vec()),
+        };
+        let length = field_length(Field::Destination, self.family);
+        self.payload_at(TRANSPORT_HEADER, offset, length, REGISTER);
+        self.compare(operator, &destination);
+    }
+
+    /// Adds the packet's next hop to a set. If there is no room for it, the rule ends.
+    fn add_next_hop(&mut self, name: &str, seconds: u32) {
+        const UPDATE: u32 = 1;
+        // From `enum nft_rt_keys`.
+        let key = match self.family {
+            Family::V4 => 1,
+            Family::V6 => 2,
+        };
+        self.add("rt", |route| {
+            route.number(1, REGISTER);
+            route.number(2, key);
+        });
+        self.add("dynset", |set| {
+            set.text(1, name);
+            set.number(3, UPDATE);
+            set.number(4, REGISTER);
+            set.bytes(6, &timeout_bytes(seconds));
+        });
     }
 
     /// Requires a program that listens at the packet's destination, and not at all addresses.

@@ -3,9 +3,14 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
+use socket2::{Domain, Socket, Type};
+
 use super::{Kernel, Monitor, end_flows, stopping_chains};
+use crate::limits::NEXT_HOPS_PER_NAMESPACE_MAX;
+use crate::network::announcer::checksum;
 use crate::network::lab::{Call, Lab, Reply, caller_address, serve};
 use crate::network::plan::Protocol;
 use crate::network::plan::cases::{self, A, B, C, D, Expected, NODE, OUTSIDE, address};
@@ -545,4 +550,97 @@ fn a_pod_does_not_leave_from_the_port_of_the_tunnel() {
         }
     });
     assert_eq!(receiver.recv_from(&mut [0]).unwrap().1.port(), 8473);
+}
+
+#[test]
+fn a_scan_of_the_link_takes_only_its_namespaces_share_of_neighbours() {
+    let Some(lab) = Lab::new() else { return };
+    for (mut world, link) in [(World::new(0), "10.66.0.0/16"), (World::new(0).in_ipv6(), "fd66::/64")] {
+        for (uid, pod) in Arc::make_mut(&mut world.pods) {
+            Arc::make_mut(pod).namespace = uid.replace('.', "-");
+        }
+        let mut plan = PodPlan::new("node").guard_sources();
+        plan.update(&world.state, &all_changes(), &world.pods);
+        write_plan(&lab, plan.tables_mut());
+        lab.node.command(&format!("ip route add {link} dev eth0"));
+        let link: ipnet::IpNet = link.parse().unwrap();
+        let own = world.pods[A].addresses[0];
+        let family = if own.is_ipv4() { "ip" } else { "ip6" };
+        // This chain counts in place of the table of neighbours, which the whole machine shares.
+        for command in [
+            format!("add table {family} link"),
+            format!("add chain {family} link out {{ type filter hook postrouting priority 0 ; }}"),
+            format!("add rule {family} link out {family} daddr {link} counter drop"),
+        ] {
+            lab.node.command(&format!("nft {command}"));
+        }
+        let reaches = |from, to| {
+            let to = if own.is_ipv4() {
+                address(to)
+            } else {
+                cases::twin(address(to))
+            };
+            let call = Call {
+                from,
+                to: SocketAddr::new(to, cases::POD_PORT),
+                protocol: Protocol::Udp,
+            };
+            (0..CALLS).any(|_| matches!(lab.call(&[call])[..], [Reply::From(..)]))
+        };
+        assert!(reaches(A, C));
+        lab.end(A).run(move || {
+            let socket = UdpSocket::bind((own, 0)).unwrap();
+            for host in link.hosts().take(NEXT_HOPS_PER_NAMESPACE_MAX as usize + 100) {
+                socket.send_to(b"?", (host, 9)).unwrap();
+            }
+        });
+        assert!(reaches(A, D) && reaches(B, OUTSIDE));
+        let counted = lab.node.command(&format!("nft list table {family} link"));
+        assert!(
+            counted.contains(&format!("packets {NEXT_HOPS_PER_NAMESPACE_MAX} ")),
+            "{counted}"
+        );
+        assert!(lab.node.command("nft list ruleset").contains("nexthop"));
+
+        plan.update(&world.state, &all_changes(), &Arc::default());
+        write_plan(&lab, plan.tables_mut());
+        assert!(!lab.node.command("nft list ruleset").contains("next-hops-"));
+    }
+}
+
+/// Tells a host that its echo reply to `target` was larger than 1,300 bytes.
+fn send_too_big(host: IpAddr, target: IpAddr) {
+    let (domain, protocol, mut message) = match (host, target) {
+        (IpAddr::V4(host), IpAddr::V4(target)) => {
+            let headers = [3, 4, 0, 0, 0, 0, 5, 20, 0x45, 0, 5, 220, 0, 0, 0x40, 0, 64, 1, 0, 0];
+            let message = [&headers[..], &host.octets(), &target.octets(), &[0; 8]].concat();
+            (Domain::IPV4, socket2::Protocol::ICMPV4, message)
+        }
+        (IpAddr::V6(host), IpAddr::V6(target)) => {
+            let headers = [2, 0, 0, 0, 0, 0, 5, 20, 0x60, 0, 0, 0, 5, 180, 58, 64];
+            let message = [&headers[..], &host.octets(), &target.octets(), &[129], &[0; 7]].concat();
+            (Domain::IPV6, socket2::Protocol::ICMPV6, message)
+        }
+        _ => panic!("{host} and {target} differ in their family"),
+    };
+    // For IPv6, the kernel replaces it.
+    let sum = checksum(&message);
+    message[2..4].copy_from_slice(&sum.to_be_bytes());
+    let socket = Socket::new(domain, Type::RAW, Some(protocol)).unwrap();
+    socket.send_to(&message, &SocketAddr::new(host, 0).into()).unwrap();
+}
+
+#[test]
+fn a_pod_lowers_only_the_path_mtu_to_itself() {
+    let Some(lab) = Lab::new() else { return };
+    write_pods(&lab);
+    let ends = [NODE, "10.77.0.2", B, A].map(address);
+    for [node, other_node, other_pod, own] in [ends, ends.map(cases::twin)] {
+        for target in [other_node, other_pod, own] {
+            lab.end(A).run(move || send_too_big(node, target));
+        }
+        let is_lowered = |to: IpAddr| lab.node.command(&format!("ip route get {to}")).contains("mtu 1300");
+        assert!((0..1_000).any(|_| is_lowered(own)), "{own}");
+        assert!(!is_lowered(other_node) && !is_lowered(other_pod), "{node}");
+    }
 }

@@ -6,6 +6,7 @@
 //! every rule can be judged without a kernel.
 
 pub(crate) mod flow_review;
+mod pod_guards;
 pub(crate) mod pod_table;
 pub mod policies;
 pub(crate) mod service_room;

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::Protocol;
+use super::pod_guards::{guard_icmp_errors, limit_next_hops};
 use super::policies::{
     Direction, NamespacePolicies, PeerCounts, PolicyChains, References, Usage, peer_set_name, port_set_name,
 };
@@ -17,7 +18,7 @@ use super::table::{
 };
 use crate::limits;
 use crate::network::local::{LocalPod, LocalPods, ObjectState};
-use crate::network::range::AddressRange;
+use crate::network::range::{self, AddressRange};
 use crate::network::state::{Changes, Key, NetworkState};
 
 /// Before the kernel tracks connections, so that a forged packet is part of none.
@@ -51,6 +52,8 @@ pub(crate) struct PodPlan {
     is_narrowed: bool,
     /// Members of peer sets that changed since the policies were written.
     unchecked_members: usize,
+    /// See [`PodPlan::guard_sources`].
+    guards_sources: bool,
 }
 
 /// Host ports, each with the pod's address and port. The unspecified address stands for every address of the machine.
@@ -96,12 +99,15 @@ impl PodPlan {
             families: [Family::V4, Family::V6].map(|family| FamilyPlan::new(family, &name)),
             is_narrowed: false,
             unchecked_members: 0,
+            guards_sources: false,
         }
     }
 
     /// Drops packets that a pod sends from another address than its own, and those that others send from a pod's address. This
     /// needs Trireme's plugin: with another one, a pod's packets can arrive at an interface that does not lead back to it.
+    /// It also enables the chains of `pod_guards`, which rely on these addresses.
     pub(crate) fn guard_sources(mut self) -> Self {
+        self.guards_sources = true;
         let base = Base {
             kind: BaseKind::Filter,
             hook: Hook::Prerouting,
@@ -242,6 +248,11 @@ impl PodPlan {
         for family in &mut self.families {
             if is_anew {
                 family.write_host_ports(state, pods);
+                if self.guards_sources {
+                    let own: Vec<_> = pods_of(pods, family.table.family).collect();
+                    guard_icmp_errors(&mut family.table, &own);
+                    limit_next_hops(&mut family.table, &own, &range::parse_all(&state.settings.pod_cidrs));
+                }
                 self.is_narrowed |= family.write_policies(state, pods);
             }
             if changes.all {

@@ -273,6 +273,17 @@ pub(crate) enum Match {
     OpenedTo(IpAddr),
     /// The packet tells (by ICMP) that one to this address could not be delivered.
     Undelivered(IpAddr),
+    /// The packet is an ICMP message of this type.
+    IcmpType(u8),
+    /// The packet in an ICMP error has another destination than this one.
+    QuotesOtherThan(IpAddr),
+    /// A dynamic set has the packet's next hop, or has room for it. The kernel adds or renews the element.
+    NextHopFits {
+        /// The set's name.
+        set: String,
+        /// Lifetime of the element.
+        seconds: u32,
+    },
     /// The packet did not arrive from this machine itself.
     NotFromLoopback,
     /// The packet arrived at a pod's interface.

@@ -270,9 +270,12 @@ impl Flow<'_> {
             | Match::SourcePort(_)
             | Match::MidStream
             | Match::Undelivered(_)
+            | Match::IcmpType(_)
+            | Match::QuotesOtherThan(_)
             | Match::FromPod
             | Match::NoWayBack
             | Match::Unreachable => false,
+            Match::NextHopFits { .. } => true,
             Match::Redirected => self.is_redirected,
             Match::ToThisMachine => self.machine.addresses.contains(&self.packet.destination.ip()),
             Match::Answered => self.machine.listeners.contains(&self.packet.destination),
