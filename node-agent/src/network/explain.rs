@@ -85,7 +85,12 @@ fn follow(state: &NetworkState, name: &str) -> Option<Resolution> {
             Found::Records(records) => {
                 let addresses = records.iter().filter_map(|record| match record {
                     Record::Address(address) => Some(*address),
-                    Record::Service { .. } | Record::Pointer(_) | Record::Text(_) | Record::Authority => None,
+                    Record::Service { .. }
+                    | Record::Pointer(_)
+                    | Record::Text(_)
+                    | Record::Authority
+                    | Record::NameServer
+                    | Record::Foreign { .. } => None,
                 });
                 let addresses: Vec<IpAddr> = addresses.collect();
                 let service = service_of(&labels, &state.settings.cluster_domain);

@@ -4,10 +4,11 @@ use std::net::IpAddr;
 
 use domain::base::iana::{Class, Opcode, OptRcode, Rcode, Rtype};
 use domain::base::message_builder::{AnswerBuilder, MessageBuilder, PushError};
-use domain::base::name::{Name, ToLabelIter as _};
+use domain::base::name::{Name, ToLabelIter as _, ToName as _};
+use domain::base::rdata::UnknownRecordData;
 use domain::base::wire::Composer;
 use domain::base::{Message, Serial, StaticCompressor, Ttl};
-use domain::rdata::{A, Aaaa, Cname, Ptr, Soa, Srv, Txt};
+use domain::rdata::{A, Aaaa, Cname, Ns, Ptr, Soa, Srv, Txt};
 
 use super::zone::Record;
 use crate::limits;
@@ -176,7 +177,9 @@ impl Query {
         let mut answer = builder.start_answer(&self.message, rcode)?;
         answer.header_mut().set_aa(true);
         answer.header_mut().set_ra(true);
-        let mut owner = name(&self.labels.join("."))?;
+        // A label can have any bytes, so its text does not lead back to it.
+        let question = self.message.first_question().ok_or(ComposeError)?;
+        let mut owner: Name<Vec<u8>> = question.qname().to_name();
         if let Some(alias) = &content.alias {
             let target = name(alias)?;
             answer.push((&owner, limits::DNS_TTL_SECONDS, Cname::new(target.clone())))?;
@@ -222,11 +225,12 @@ fn name(text: &str) -> Result<Name<Vec<u8>>, ComposeError> {
     Name::vec_from_str(text).map_err(|_| ComposeError)
 }
 
+fn name_server(domain: &str) -> Result<Name<Vec<u8>>, ComposeError> {
+    name(&format!("ns.dns.{domain}"))
+}
+
 fn soa(domain: &str) -> Result<Soa<Name<Vec<u8>>>, ComposeError> {
-    let (server, mailbox) = (
-        name(&format!("ns.dns.{domain}"))?,
-        name(&format!("hostmaster.{domain}"))?,
-    );
+    let (server, mailbox) = (name_server(domain)?, name(&format!("hostmaster.{domain}"))?);
     let ttl = Ttl::from_secs(limits::DNS_TTL_SECONDS);
     Ok(Soa::new(server, mailbox, Serial(1), ttl, ttl, ttl, ttl))
 }
@@ -244,6 +248,11 @@ fn push<T: Composer>(
         Record::Service { port, target } => answer.push((owner, ttl, Srv::new(0, 100, *port, name(target)?)))?,
         Record::Pointer(target) => answer.push((owner, ttl, Ptr::new(name(target)?)))?,
         Record::Authority => answer.push((owner, ttl, soa(domain)?))?,
+        Record::NameServer => answer.push((owner, ttl, Ns::new(name_server(domain)?)))?,
+        Record::Foreign { rtype, data } => {
+            let data = UnknownRecordData::from_octets(Rtype::from_int(*rtype), data.as_slice());
+            answer.push((owner, ttl, data.map_err(|_| ComposeError)?))?;
+        }
         Record::Text(text) => {
             let text: Txt<Vec<u8>> = Txt::build_from_slice(text.as_bytes()).map_err(|_| ComposeError)?;
             answer.push((owner, ttl, text))?;
@@ -261,6 +270,8 @@ pub(crate) fn has_type(record: &Record, rtype: Rtype) -> bool {
         Record::Pointer(_) => Rtype::PTR,
         Record::Text(_) => Rtype::TXT,
         Record::Authority => Rtype::SOA,
+        Record::NameServer => Rtype::NS,
+        Record::Foreign { rtype, .. } => Rtype::from_int(*rtype),
     };
     rtype == own || rtype == Rtype::ANY
 }

@@ -115,7 +115,7 @@ async fn respond(
                     None => query.fail(Rcode::SERVFAIL),
                 });
             }
-            (Found::Elsewhere, Some(upstream)) => match upstream.addresses(&labels.join("."), query.rtype).await {
+            (Found::Elsewhere, Some(upstream)) => match upstream.records(&labels.join("."), query.rtype).await {
                 Some((records, is_missing)) => Content {
                     alias,
                     records,
@@ -142,7 +142,9 @@ async fn respond(
             (Found::Records(mut records), _) => {
                 records.retain(|record| has_type(record, query.rtype));
                 // Many programs use the first address. Without this, one pod of a headless service would get all connections.
-                records.shuffle(&mut rand::rng());
+                if query.rtype != Rtype::PTR {
+                    records.shuffle(&mut rand::rng());
+                }
                 let is_truncated = selection.room == 0 && !records.is_empty();
                 let additional = if wanted == Wanted::Ports && !is_truncated {
                     zone::target_addresses(&network.read(), &labels, &records)
@@ -177,6 +179,7 @@ mod tests {
     fn network(addresses: usize) -> SharedNetwork {
         let settings = NetworkSettings {
             cluster_domain: "cluster.local".into(),
+            dns_addresses: vec!["10.96.0.10".into()],
             ..NetworkSettings::default()
         };
         let service = |name: &str| NetworkService {
@@ -265,6 +268,11 @@ mod tests {
             ("dead.shop.svc.cluster.local", Rtype::A, Rcode::NXDOMAIN, 1, 1),
             ("circle.shop.svc.cluster.local", Rtype::A, Rcode::SERVFAIL, 0, 0),
             ("cluster.local", Rtype::SOA, Rcode::NOERROR, 1, 0),
+            ("cluster.local", Rtype::NS, Rcode::NOERROR, 1, 0),
+            ("ns.dns.cluster.local", Rtype::A, Rcode::NOERROR, 1, 0),
+            ("dns.cluster.local", Rtype::A, Rcode::NOERROR, 0, 1),
+            (r"b\195\188ro.svc.cluster.local", Rtype::A, Rcode::NXDOMAIN, 0, 1),
+            (r"\255\.\..cluster.local", Rtype::A, Rcode::NXDOMAIN, 0, 1),
             ("cluster.local", Rtype::A, Rcode::NOERROR, 0, 1),
             ("example.org", Rtype::A, Rcode::SERVFAIL, 0, 0),
         ] {

@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use domain::base::iana::{Rcode, Rtype};
 use domain::base::message_builder::MessageBuilder;
-use domain::base::name::Name;
+use domain::base::name::{Name, ParsedName};
+use domain::base::rdata::ComposeRecordData as _;
 use domain::base::{Message, Rtype as Type};
-use domain::rdata::{A, Aaaa};
+use domain::rdata::{A, Aaaa, AllRecordData};
 use nix::net::if_::if_nametoindex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
@@ -122,16 +123,16 @@ impl Upstream {
         }
     }
 
-    /// The addresses of a name outside of the cluster, for an alias to it, and whether there is no such name. `None` if no name
+    /// The records of a name outside of the cluster, for an alias to it, and whether there is no such name. `None` if no name
     /// server knows.
-    pub(crate) async fn addresses(&self, name: &str, rtype: Rtype) -> Option<(Vec<Record>, bool)> {
+    pub(crate) async fn records(&self, name: &str, rtype: Rtype) -> Option<(Vec<Record>, bool)> {
         let query = compose(name, rtype)?;
         let mut response = Message::from_octets(self.ask(&query, true).await?).ok()?;
         if response.header().tc() {
             response = Message::from_octets(self.ask(&query, false).await?).ok()?;
         }
         match response.header().rcode() {
-            Rcode::NOERROR => Some((read_addresses(&response), false)),
+            Rcode::NOERROR => Some((read_records(&response, rtype)?, false)),
             Rcode::NXDOMAIN => Some((Vec::new(), true)),
             _ => None,
         }
@@ -243,6 +244,27 @@ fn compose(name: &str, rtype: Type) -> Option<Vec<u8>> {
     let mut question = builder.question();
     question.push((name, rtype)).ok()?;
     Some(question.finish())
+}
+
+/// Reads the records of a type, without the aliases that lead to them. Returns `None` if one is malformed.
+fn read_records(message: &Message<Vec<u8>>, rtype: Rtype) -> Option<Vec<Record>> {
+    if [Rtype::A, Rtype::AAAA, Rtype::ANY].contains(&rtype) {
+        return Some(read_addresses(message));
+    }
+    let mut records = Vec::new();
+    for record in message.answer().ok()? {
+        let record = record.ok()?;
+        if record.rtype() == rtype {
+            let parsed = record.to_any_record::<AllRecordData<_, ParsedName<_>>>().ok()?;
+            let mut data = Vec::new();
+            parsed.data().compose_rdata(&mut data).ok()?;
+            records.push(Record::Foreign {
+                rtype: rtype.to_int(),
+                data,
+            });
+        }
+    }
+    Some(records)
 }
 
 fn read_addresses(message: &Message<Vec<u8>>) -> Vec<Record> {
@@ -357,4 +379,29 @@ fn the_loopback_address_of_the_nodes_name_is_recognised() {
         response.push((name, 0_u32, A::new(Ipv4Addr::from(address)))).unwrap();
         assert_eq!(is_from_hosts_file((server, PORT).into(), &response.finish()), expected);
     }
+}
+
+#[cfg(test)]
+#[test]
+fn an_alias_has_the_other_records_of_its_target() {
+    use domain::base::StaticCompressor;
+    use domain::rdata::Mx;
+
+    use super::message::{Content, Query};
+
+    let [target, mail] = ["a.example", "mail.a.example"].map(|text| Name::vec_from_str(text).unwrap());
+    let mut foreign = MessageBuilder::from_target(StaticCompressor::new(Vec::new()))
+        .unwrap()
+        .answer();
+    foreign.push((target, 0_u32, Mx::new(10, mail))).unwrap();
+    let foreign = Message::from_octets(foreign.finish().into_target()).unwrap();
+    let content = Content {
+        alias: Some("a.example".into()),
+        records: read_records(&foreign, Rtype::MX).unwrap(),
+        ..Content::default()
+    };
+    let query = Query::parse(compose("out.shop.svc.cluster.local", Rtype::MX).unwrap());
+    let response = Message::from_octets(query.ok().unwrap().respond(content, "cluster.local", true)).unwrap();
+    let record = response.answer().unwrap().limit_to::<Mx<_>>().next().unwrap().unwrap();
+    assert_eq!(record.data().exchange().to_string(), "mail.a.example");
 }

@@ -42,6 +42,10 @@ pub(crate) enum Record {
     Text(&'static str),
     /// `SOA` of the cluster's domain.
     Authority,
+    /// `NS` of the cluster's domain.
+    NameServer,
+    /// A record from another name server. Names in its data are not compressed.
+    Foreign { rtype: u16, data: Vec<u8> },
 }
 
 /// Records that a client wants of a name of a service or an endpoint.
@@ -113,9 +117,10 @@ pub(crate) fn look_up(state: &NetworkState, labels: &[String], selection: &mut S
     };
     let name: Vec<&str> = labels[..at].iter().map(String::as_str).collect();
     match name[..] {
-        [] => Found::Records(vec![Record::Authority]),
+        [] => Found::Records(vec![Record::Authority, Record::NameServer]),
+        ["ns", "dns"] => Found::Records(selection.take_addresses(state.settings.dns_addresses.iter())),
         ["dns-version"] => Found::Records(vec![Record::Text(SPECIFICATION)]),
-        ["svc" | "pod"] => exists(),
+        ["svc" | "pod" | "dns"] => exists(),
         [namespace, "svc" | "pod"] if has_services(state, namespace) => exists(),
         [address, _, "pod"] => pod_address(address),
         [name, namespace, "svc"] => match service_of(state, namespace, name) {
@@ -341,16 +346,27 @@ fn pointers(state: &NetworkState, address: IpAddr, selection: &mut Selection) ->
     }
     let text = address.to_string();
     let room = selection.room;
-    let names = state.services_at(address).flat_map(|service| {
+    let names_of = |service: &NetworkService, needs_hostname: bool| {
         let own_name = full_name(state, service);
         if !service.headless {
             return vec![own_name];
         }
-        let named = ready_endpoints(service, 0).filter(|endpoint| endpoint.address == text);
+        let own = ready_endpoints(service, 0).filter(|endpoint| endpoint.address == text);
+        let named = own.filter(|endpoint| !needs_hostname || !endpoint.hostname.is_empty());
         let names = named.map(|endpoint| format!("{}.{own_name}", host_of(endpoint)));
         names.take(room).collect()
-    });
-    found_unless_empty(selection.take(names.map(Record::Pointer)))
+    };
+    // Programs compare the result with a pod's own name, so a name that spells the address is only the last resort.
+    for needs_hostname in [true, false] {
+        let names = state
+            .services_at(address)
+            .flat_map(|service| names_of(service, needs_hostname));
+        let records = selection.take(names.map(Record::Pointer));
+        if !records.is_empty() {
+            return Found::Records(records);
+        }
+    }
+    Found::Nothing
 }
 
 #[cfg(test)]
@@ -415,6 +431,23 @@ mod tests {
         }
         let (records, _) = with_room(name, Wanted::Addresses, 8);
         assert_eq!(records[0], Record::Address([10, 128, 0, 53].into()));
+    }
+
+    #[test]
+    fn the_reverse_name_of_a_pod_is_that_with_its_host_name() {
+        let mut state = state();
+        let service = NetworkService {
+            namespace: "shop".into(),
+            name: "all".into(),
+            headless: true,
+            endpoints: vec![endpoint("10.128.0.5", "", true)],
+            ..NetworkService::default()
+        };
+        state.set_service(("shop".into(), "all".into()), Some(service));
+        assert_eq!(
+            found(&state, "5.0.128.10.in-addr.arpa"),
+            "db-0.db.shop.svc.cluster.local"
+        );
     }
 
     #[test]
@@ -522,6 +555,8 @@ mod tests {
                     Record::Pointer(name) => name.clone(),
                     Record::Text(text) => (*text).to_owned(),
                     Record::Authority => "SOA".to_owned(),
+                    Record::NameServer => "NS".to_owned(),
+                    Record::Foreign { .. } => panic!("{name} is in the cluster"),
                 });
                 texts.collect::<Vec<_>>().join(",")
             }
@@ -553,7 +588,7 @@ mod tests {
             ("none.shop.svc.cluster.local", "!"),
             ("shop.svc.cluster.local", "-"),
             ("none.svc.cluster.local", "!"),
-            ("cluster.local", "SOA"),
+            ("cluster.local", "SOA,NS"),
             ("a.b.c.d.shop.svc.cluster.local", "!"),
             ("10-1-2-3.shop.pod.cluster.local", "10.1.2.3"),
             ("fd00--7.shop.pod.cluster.local", "fd00::7"),
