@@ -13,7 +13,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
+    net::{IpAddr, Ipv4Addr},
 };
 
 use trireme_proto::api::{
@@ -412,21 +412,28 @@ fn node_addresses(
         let family = if address.contains(':') { "IPv6" } else { "IPv4" };
         families.is_empty() || families.iter().any(|wanted| wanted == family)
     };
-    let external: BTreeSet<String> = all
-        .iter()
-        .flat_map(|(external, _)| external)
-        .filter(has_family)
-        .cloned()
-        .collect();
+    let external = all.iter().flat_map(|(external, _)| external).filter(has_family);
+    let internal = all.iter().flat_map(|(_, internal)| internal).filter(has_family);
+    // The nodes of a local cluster have only loopback addresses.
+    let has_routable = external
+        .clone()
+        .chain(internal.clone())
+        .any(|address| is_routable(address));
+    let is_chosen = |address: &&String| !has_routable || is_routable(address);
+    let external: BTreeSet<String> = external.filter(is_chosen).cloned().collect();
     if external.is_empty() {
-        all.iter()
-            .flat_map(|(_, internal)| internal)
-            .filter(has_family)
-            .cloned()
-            .collect()
+        internal.filter(is_chosen).cloned().collect()
     } else {
         external
     }
+}
+
+/// Returns false for loopback and link-local addresses.
+fn is_routable(address: &str) -> bool {
+    address.parse().is_ok_and(|address| match address {
+        IpAddr::V4(address) => !address.is_loopback() && !address.is_link_local(),
+        IpAddr::V6(address) => !address.is_loopback() && !address.is_unicast_link_local(),
+    })
 }
 
 /// Returns the properties of a node that load balancers depend on.
@@ -444,7 +451,7 @@ fn addresses(node: &Node) -> (Vec<String>, Vec<String>) {
         let all = node.status.iter().flat_map(|status| &status.addresses);
         // A node can report any text, and one invalid address gets a service's whole status refused.
         let found = all.filter(|address| address.r#type == wanted && names::ip_address(&address.address).is_empty());
-        let is_unicast = |ip: IpAddr| !ip.is_unspecified() && !ip.is_multicast();
+        let is_unicast = |ip: IpAddr| !ip.is_unspecified() && !ip.is_multicast() && ip != Ipv4Addr::BROADCAST;
         found
             .filter(|address| address.address.parse().is_ok_and(is_unicast))
             .take(LOAD_BALANCER_ADDRESSES_PER_NODE)
@@ -816,8 +823,23 @@ mod tests {
     }
 
     #[test]
+    fn loopback_and_link_local_addresses_count_only_without_others() {
+        for address in ["127.0.0.1", "169.254.169.254", "::1", "fe80::1"] {
+            let mut world = World::new();
+            let service = json!({"metadata": {"namespace": "shop", "name": "web"}, "spec": {"type": "LoadBalancer"}});
+            put::<Service>(&mut world, &service);
+            let mut local = node("a", None, "True");
+            local["status"]["addresses"][0]["address"] = address.into();
+            put::<Node>(&mut world, &local);
+            assert_eq!(given(&world).unwrap(), [address]);
+            put::<Node>(&mut world, &node("bb", None, "True"));
+            assert_eq!(given(&world).unwrap(), ["10.0.0.2"]);
+        }
+    }
+
+    #[test]
     fn invalid_and_surplus_addresses_of_nodes_are_left_out() {
-        let reported = ["junk", "0.0.0.0", "ff02::1", "10.0.0.1"]
+        let reported = ["junk", "0.0.0.0", "ff02::1", "255.255.255.255", "10.0.0.1"]
             .repeat(LOAD_BALANCER_ADDRESSES_PER_NODE + 1)
             .into_iter();
         let reported: Value = reported
