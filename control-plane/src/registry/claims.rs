@@ -1,6 +1,9 @@
 //! Values that the cluster gives out (cluster IPs, node ports, pod ranges), in the transactions that write their objects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use trireme_logic::{
     facts::owners,
@@ -20,7 +23,7 @@ use trireme_proto::api::{
 };
 use trireme_store::kv::{Consistency, KeyRange, Op, RangePages, Txn};
 
-use super::{Registry, Stored, at_revision, object_range, pod_ranges::Offer, put};
+use super::{Finder, Registry, Stored, at_revision, object_range, pod_ranges::Offer, put};
 use crate::{admission::ops_of, auth::Permit, limits::CLAIM_GUESSES_MAX, status::ApiError};
 
 /// State by which values are chosen.
@@ -29,6 +32,7 @@ pub(super) struct ClaimContext {
     /// Claims of all objects; empty if they were not read.
     taken: BTreeSet<Claim>,
     seed: u64,
+    finder: Option<Arc<dyn Finder>>,
 }
 
 impl Registry {
@@ -54,6 +58,7 @@ impl Registry {
                 BTreeSet::new()
             },
             seed: self.environment.seed(),
+            finder: self.finder.get().cloned(),
         }))
     }
 
@@ -148,9 +153,41 @@ impl Registry {
 
 impl ClaimContext {
     /// Gives an object the values that it lacks.
+    ///
+    /// New node ports avoid the ports of load balancers. Those are no claims, because load balancers can share a number.
     pub(super) fn complete(&self, object: &mut dyn Object, old: Option<&dyn Object>) -> Result<(), ApiError> {
+        let (Some(service), Some(finder)) = (object.downcast_mut::<Service>(), &self.finder) else {
+            return self.complete_beside(&self.taken, object, old);
+        };
+        let mut asked = service.clone();
+        self.complete_beside(&self.taken, service, old)?;
+        let new = &claims::claims_of(&*service) - &old.map(claims::claims_of).unwrap_or_default();
+        if !new.iter().any(|claim| matches!(claim, Claim::NodePort(_))) {
+            return Ok(());
+        }
+        let balanced = finder.balanced_ports(&owners::key_of(&asked));
+        let conflicts = &new & &balanced;
+        if conflicts.is_empty() {
+            return Ok(());
+        }
+        let names_conflict = !claims::claims_of(&asked).is_disjoint(&conflicts);
+        match self.complete_beside(&(&self.taken | &balanced), &mut asked, old) {
+            Ok(()) => *service = asked,
+            Err(error) if names_conflict => return Err(error),
+            // No quota limits a load balancer's ports, so they must not use up the range.
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    fn complete_beside(
+        &self,
+        taken: &BTreeSet<Claim>,
+        object: &mut dyn Object,
+        old: Option<&dyn Object>,
+    ) -> Result<(), ApiError> {
         let mut errors = FieldErrors::default();
-        claims::complete(object, old, (&self.settings, &self.taken, self.seed), &mut errors);
+        claims::complete(object, old, (&self.settings, taken, self.seed), &mut errors);
         if errors.is_empty() {
             Ok(())
         } else {
@@ -180,5 +217,44 @@ pub(super) fn add_claims(old: Option<&dyn Object>, new: Option<&dyn Object>, txn
             range: KeyRange::key(claim.key()),
             prev_kv: false,
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use trireme_logic::world::Mutation;
+
+    use super::*;
+    use crate::registry::world_cache::WorldCache;
+
+    #[tokio::test]
+    async fn a_new_node_port_leaves_a_load_balancer_its_port() {
+        // The load balancer has the ports from 30000 to `last`.
+        let given = |last: i32, name: &str, wish: i32| {
+            let ports: Vec<_> = (30_000..=last)
+                .map(|port| json!({"port": port, "protocol": "TCP"}))
+                .collect();
+            let balancer = json!({"metadata": {"namespace": "shop", "name": "front"}, "spec": {"type": "LoadBalancer"},
+                "status": {"loadBalancer": {"ingress": [{"ip": "10.0.0.1", "ports": ports}]}}});
+            let balancer: Service = serde_json::from_value(balancer).unwrap();
+            let world = WorldCache::new();
+            world.update(|world| world.apply(Mutation::Put(Arc::new(balancer)), 1));
+            let context = ClaimContext {
+                settings: NetworkSettings::default(),
+                taken: BTreeSet::new(),
+                seed: 1,
+                finder: Some(world),
+            };
+            let service = json!({"metadata": {"namespace": "shop", "name": name},
+                "spec": {"type": "NodePort", "ports": [{"port": 80, "nodePort": wish}]}});
+            let mut service: Service = serde_json::from_value(service).unwrap();
+            context.complete(&mut service, None).ok()?;
+            Some(service.spec?.ports[0].node_port)
+        };
+        assert_eq!(given(30_000, "other", 30_000), None);
+        assert_eq!(given(30_000, "front", 30_000), Some(30_000));
+        assert_eq!(given(32_766, "other", 0), Some(32_767));
+        assert!(given(32_767, "other", 0).is_some());
     }
 }

@@ -33,6 +33,11 @@ pub trait Finder: Send + Sync {
         None
     }
 
+    /// Returns the node ports that would take a port from the load balancer of another service than `own`.
+    fn balanced_ports(&self, _own: &ObjectKey) -> BTreeSet<Claim> {
+        BTreeSet::new()
+    }
+
     /// Returns the estimated memory of a namespace's objects in bytes. The empty namespace has the cluster-scoped ones.
     fn footprint_bytes(&self, _namespace: &str) -> usize {
         0

@@ -384,6 +384,10 @@ impl Finder for WorldCache {
         Some(self.read(|world| claims::last_pod_ranges(world, settings)))
     }
 
+    fn balanced_ports(&self, own: &ObjectKey) -> BTreeSet<Claim> {
+        self.read(|world| claims::balanced_ports(world, own))
+    }
+
     fn footprint_bytes(&self, namespace: &str) -> usize {
         self.footprints().of(namespace)
     }

@@ -14,12 +14,14 @@ use trireme_proto::api::{
 
 use super::{
     allocation,
+    load_balancing::granted_ports,
     settings::{NetworkSettings, overlap, ranges_of},
 };
 use crate::{
+    facts::owners::key_of,
     field_error::FieldErrors,
     kind::{Kind, KindInfo, metadata_of},
-    object::Object,
+    object::{Object, ObjectKey},
     world::World,
 };
 
@@ -157,6 +159,19 @@ pub fn complete(
             errors.invalid(&object.metadata().name, "the address belongs to a service");
         });
     }
+}
+
+/// Returns the node ports that would take a port from the load balancer of another service than `own`.
+#[must_use]
+pub fn balanced_ports(world: &World, own: &ObjectKey) -> BTreeSet<Claim> {
+    let mut claims = BTreeSet::new();
+    for service in world.list::<Service>("") {
+        let ports = granted_ports(service);
+        if !ports.is_empty() && key_of(service) != *own {
+            claims.extend(ports.into_iter().map(|(number, _)| Claim::NodePort(number)));
+        }
+    }
+    claims
 }
 
 /// The last pod range that a node has in each range of the cluster.
