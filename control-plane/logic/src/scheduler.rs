@@ -11,6 +11,7 @@
 //!
 //! A binding is a proposal. The registry rejects it if the pod is already bound (I4).
 
+mod awaited_rooms;
 mod claim_steps;
 mod class;
 mod events;
@@ -286,6 +287,7 @@ impl Scheduler {
             preemptions: Preemptions::default(),
             searches: Searches::new(),
             claimants: Vec::new(),
+            awaited_rooms: BTreeMap::new(),
             next: usize::try_from(options.seed % count).unwrap_or(0),
             turn: &mut self.turn,
             rooms: &mut self.rooms,

@@ -56,6 +56,8 @@ pub(super) struct Pass<'w, 's> {
     pub(super) searches: Searches<'w>,
     /// Pods with claims to volumes that were assigned in this pass.
     pub(super) claimants: Vec<Claimant>,
+    /// Pods that waited for their claims when the pass began, by place.
+    pub(super) awaited_rooms: BTreeMap<usize, Vec<&'w Pod>>,
     /// Place of the node to prefer among equals.
     pub(super) next: usize,
     /// The same for profiles without preferences. It is kept from pass to pass.
@@ -115,6 +117,7 @@ impl<'w> Pass<'w, '_> {
             |decisions: &Decisions| decisions.bindings.len() + decisions.waiting.len() + decisions.preemptions.len();
         let mut spent = Duration::ZERO;
         let mut charges: BTreeMap<&str, Duration> = BTreeMap::new();
+        self.note_awaited_rooms();
         for turn in turns {
             if self.is_at_limit(&decisions) || spent >= Duration::from_millis(self.limits.time_ms) {
                 break;
@@ -206,7 +209,7 @@ impl<'w> Pass<'w, '_> {
         }
         match only_node(class.pod) {
             Some(node) => self.check_one(class, node),
-            None => self.choose(class),
+            None => self.choose_sparing(class),
         }
     }
 

@@ -300,6 +300,11 @@ impl Queue {
         !self.is_resting(pod) && self.pods.get(pod).is_some_and(|waiting| waiting.state == State::Ready)
     }
 
+    /// Returns the pods for which room is kept.
+    pub(super) fn holders(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.holders.iter().map(|turn| &*turn.pod)
+    }
+
     /// Returns the node on which room is kept for a pod.
     pub(super) fn held_node(&self, pod: &ObjectKey) -> Option<&str> {
         let waiting = self.pods.get(pod)?;

@@ -231,3 +231,25 @@ fn a_pod_is_tried_again_when_its_status_names_its_claim() {
     put(&mut world, &mut scheduler, Arc::new(pod));
     assert_eq!(scheduler.pass(&world, &options(), 20_000).waiting.len(), 1);
 }
+
+#[test]
+fn the_room_of_a_pod_that_waits_for_its_claim_is_taken_last() {
+    // Each node is the preferred one once.
+    for seed in 0..2 {
+        let (mut world, mut scheduler) = (world(), Scheduler::default());
+        let mut waiting = claimant("waiting", "one");
+        super::requests(&mut waiting, &[("cpu", "3")]);
+        put(&mut world, Arc::new(waiting));
+        assert_eq!(scheduler.pass(&world, &options(), 0).waiting[0].node, "n2");
+        for name in ["a", "b"] {
+            let mut pod = mk_pod("default", name);
+            super::requests(&mut pod, &[("cpu", "3")]);
+            pod.spec.get_or_insert_default().priority = Some(10);
+            let revision = world.revision() + 1;
+            scheduler.observe(&world.apply(Mutation::Put(Arc::new(pod)), revision).unwrap());
+        }
+        let bindings = scheduler.pass(&world, &Options { seed, ..options() }, 0).bindings;
+        let nodes: Vec<&str> = bindings.iter().map(|binding| binding.node.as_str()).collect();
+        assert_eq!(nodes, ["n1", "n2"], "seed {seed}");
+    }
+}
