@@ -209,7 +209,7 @@ impl<'w> Pass<'w, '_> {
         let shared = known.filter(|_| !class.has_claims()).map(|shape| (shape, priority));
         let mut searched = shared.and_then(|key| self.searches.remove(&key)).unwrap_or_default();
         searched.catch_up(self.nodes);
-        let mut found = Vec::new();
+        let (mut found, mut spares_budgets) = (Vec::new(), false);
         for place in places[start..].iter().chain(&places[..start]) {
             if self.deadline.is_over() {
                 break;
@@ -222,7 +222,9 @@ impl<'w> Pass<'w, '_> {
             if let Some(candidate) = result {
                 let is_free = candidate.victims.is_empty();
                 found.push(Rc::clone(candidate));
-                if is_free || found.len() >= enough {
+                let (broken_budgets, ..) = candidate.cost;
+                spares_budgets |= broken_budgets == 0;
+                if is_free || (spares_budgets && found.len() >= enough) {
                     break;
                 }
             }

@@ -346,3 +346,15 @@ fn a_victim_that_never_ends_is_given_up() {
         assert_eq!(decisions.preemptions.len(), victims, "at {now} s");
     }
 }
+
+#[test]
+fn the_search_goes_on_until_a_node_breaks_no_budget() {
+    let mut objects = vec![boxed(budget("web", 0)), boxed(asking("p", "", "4", 10))];
+    for name in (0..PREEMPTION_CANDIDATES).map(|index| format!("n{index:03}")) {
+        let mut running = asking(&name, &name, "4", 0);
+        running.metadata.as_mut().unwrap().labels = labels(&[("app", "web")]);
+        objects.extend([node(&name, |_| {}), boxed(running)]);
+    }
+    objects.extend([node("z", |_| {}), boxed(asking("z", "z", "4", 0))]);
+    assert_eq!(schedule(&world(objects), &options()).preemptions[0].node, "z");
+}
