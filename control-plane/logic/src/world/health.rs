@@ -85,13 +85,9 @@ impl NodeHealthBook {
         self.falling_silent
     }
 
-    /// Returns true if nodes sent heartbeats to this leader, and no node reports any more.
+    /// Returns true if no node has reported to this leader lately.
     pub fn are_all_silent(&self) -> bool {
         self.heard_lately == 0
-            && self
-                .nodes
-                .values()
-                .any(|last| matches!(last.kind, SignKind::Heartbeat { .. }))
     }
 
     /// Records a heartbeat at `at_ms`, unless a later one is known. Returns true if the node should be reconciled at
@@ -167,7 +163,7 @@ mod tests {
     #[test]
     fn nodes_that_stop_together_are_counted() {
         let mut book = NodeHealthBook::default();
-        assert!(!book.are_all_silent(), "no node ever reported");
+        assert!(book.are_all_silent(), "no node ever reported");
         for (node, at_ms) in [("a", 0), ("b", 4_000), ("c", 5_000)] {
             book.heard(node, at_ms, true, "");
         }

@@ -766,3 +766,16 @@ fn a_pause_saves_no_turns_and_is_checked_again() {
     harness.pass_seconds(40);
     assert_eq!(evicted(&harness), 4);
 }
+
+#[test]
+fn pods_stay_ready_if_a_new_leader_hears_no_node() {
+    let mut harness = Harness::new(3, 10);
+    harness.create(mk_deployment("default", "web", 6));
+    harness.settle();
+    harness.alive.clear();
+    harness.new_leader();
+    harness.pass_seconds(120);
+    assert_eq!(ready(&harness, "node-0").0, "Unknown");
+    assert!(harness.active_pods().iter().all(|pod| pods::is_ready(pod)));
+    assert!(!harness.deleted.contains_key("pods"));
+}
