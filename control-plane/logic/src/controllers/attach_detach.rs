@@ -288,7 +288,7 @@ fn attach(
                 let message = format!("Multi-Attach error for volume {name:?} {}", blocked_by(pod, &others));
                 outcome.events.extend(tell(&[*pod], "FailedAttachVolume", &message));
             }
-        } else if !is_shared && is_taken_by_twin(world, volume, source, node) {
+        } else if !is_shared && is_taken_by_twin(world, volume, node) {
             let message = format!("Multi-Attach error for volume {name:?} {}", blocked_by(pods[0], &[]));
             outcome.events.extend(tell(pods, "FailedAttachVolume", &message));
             // No change of the other volume wakes this one.
@@ -305,19 +305,13 @@ fn attach(
 }
 
 /// Returns true if another volume of the same disk is attached to another node. Of two that want to be, the first by name wins.
-fn is_taken_by_twin(world: &World, volume: &PersistentVolume, source: &CsiPersistentVolumeSource, node: &str) -> bool {
+fn is_taken_by_twin(world: &World, volume: &PersistentVolume, node: &str) -> bool {
     let name = &metadata_of(volume).name;
-    let is_same = |other: &CsiPersistentVolumeSource| {
-        other.volume_handle == source.volume_handle && other.driver == source.driver
-    };
-    let mut twins = world
-        .list::<PersistentVolume>("")
-        .filter(|other| storage::csi_source(other).is_some_and(is_same));
-    twins.any(|twin| {
+    world.twins_of(volume).any(|twin| {
         let other = &metadata_of(twin).name;
         let is_attached = || own_attachments(world, other).any(|attachment| node_of(attachment) != node);
         let is_wanted = || users_of(world, twin).keys().any(|wanted| *wanted != node);
-        other != name && (is_attached() || (other < name && is_wanted()))
+        is_attached() || (other < name && is_wanted())
     })
 }
 

@@ -39,6 +39,9 @@ impl Controller for LocalPathProvisioner {
             if [old, new].into_iter().flatten().any(is_ours) {
                 keys.insert(change.key.clone());
             }
+            if let Some(copy) = new.filter(|volume| old.is_none() && storage::local_directory(volume).is_some()) {
+                keys.extend(world.twins_of(copy).map(owners::key_of));
+            }
             if new.is_none() {
                 // The claim may still need one.
                 keys.extend(old.and_then(storage::claim_key_of));
@@ -114,8 +117,17 @@ fn reclaim(world: &World, volume: &PersistentVolume) -> Outcome {
     let meta = metadata_of(volume);
     let is_kept = storage::keeps_data(volume);
     if !owners::is_terminating(volume) {
-        if storage::volume_phase(volume) == "Released" && !is_kept && is_abandoned(world, volume) {
+        let is_released = storage::volume_phase(volume) == "Released";
+        if is_released && !is_kept && is_abandoned(world, volume) {
             outcome.writes.push(Write::delete(volume));
+        } else if is_released && is_kept && storage::volume_spec(volume).persistent_volume_reclaim_policy == "Delete" {
+            let message = "the directory was made for another volume; delete this volume and its data by hand";
+            outcome.events.push(EventRecord::about(
+                volume,
+                EventType::Warning,
+                "VolumeFailedDelete",
+                message,
+            ));
         }
         return outcome;
     }
@@ -124,7 +136,8 @@ fn reclaim(world: &World, volume: &PersistentVolume) -> Outcome {
         .iter()
         .any(|finalizer| finalizer == LOCAL_VOLUME_DIRECTORY);
     let is_pending = || storage::node_to_remove_from(volume).is_none_or(|node| has_agent(world, node));
-    if holds && (is_kept || !is_pending()) {
+    let has_copy = world.twins_of(volume).next().is_some();
+    if holds && (is_kept || has_copy || !is_pending()) {
         let mut released = volume.clone();
         let finalizers = &mut released.metadata.get_or_insert_default().finalizers;
         finalizers.retain(|finalizer| finalizer != LOCAL_VOLUME_DIRECTORY);

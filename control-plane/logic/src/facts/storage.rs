@@ -217,6 +217,17 @@ pub(crate) fn keeps_data(volume: &PersistentVolume) -> bool {
         || directory_owner(volume).is_some_and(|owner| owner != metadata_of(volume).name)
 }
 
+/// Returns the volume's path if that is a directory which was made for a claim.
+pub(crate) fn local_directory(volume: &PersistentVolume) -> Option<&str> {
+    let source = volume_spec(volume).persistent_volume_source.as_ref()?;
+    let path = match &source.host_path {
+        Some(host_path) => &host_path.path,
+        None => &source.local.as_ref()?.path,
+    };
+    let path = path.trim_end_matches('/');
+    path.rsplit_once('/')?.1.starts_with("pvc-").then_some(path)
+}
+
 /// Returns the name of the volume that a local directory was made for.
 fn directory_owner(volume: &PersistentVolume) -> Option<&str> {
     let source = volume_spec(volume).persistent_volume_source.as_ref()?;

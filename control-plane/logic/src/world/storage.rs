@@ -23,6 +23,8 @@ pub(super) struct StorageIndex {
     pods_by_claim: BTreeMap<ObjectKey, Keys>,
     /// Volumes by the claim that they name.
     volumes_by_claim: BTreeMap<ObjectKey, Keys>,
+    /// Volumes by the [location](location_of) of their data.
+    volumes_by_location: BTreeMap<String, Keys>,
     unbound_claims: Keys,
     /// Volumes that name no claim.
     free_volumes: Keys,
@@ -50,6 +52,13 @@ impl StorageIndex {
             let claims =
                 |volume: Option<&PersistentVolume>| volume.and_then(storage::claim_key_of).into_iter().collect();
             replace(&mut self.volumes_by_claim, &change.key, &claims(old), claims(new));
+            let locations = |volume: Option<&PersistentVolume>| volume.and_then(location_of).into_iter().collect();
+            replace(
+                &mut self.volumes_by_location,
+                &change.key,
+                &locations(old),
+                locations(new),
+            );
             let is_free = new.is_some_and(|volume| storage::claim_key_of(volume).is_none());
             set(&mut self.free_volumes, &change.key, is_free);
             let nodes = |volume: Option<&PersistentVolume>| {
@@ -81,6 +90,12 @@ impl StorageIndex {
 pub fn attached_volume(attachment: &VolumeAttachment) -> Option<&str> {
     let source = attachment.spec.as_ref()?.source.as_ref()?;
     source.persistent_volume_name.as_deref()
+}
+
+/// Returns the disk of a CSI driver, or the local directory, that holds a volume's data.
+fn location_of(volume: &PersistentVolume) -> Option<String> {
+    let disk = storage::csi_source(volume).map(storage::name_on_node);
+    disk.or_else(|| storage::local_directory(volume).map(str::to_owned))
 }
 
 fn set(keys: &mut Keys, key: &ObjectKey, is_member: bool) {
@@ -131,10 +146,22 @@ impl World {
         self.storage.free_volumes.iter().filter_map(|key| self.get(key))
     }
 
-    /// Returns the volumes whose directories a node must remove, sorted by name.
+    /// Returns the other volumes with the same disk of a CSI driver, or the same local directory, sorted by name.
+    pub(crate) fn twins_of<'a>(&'a self, volume: &PersistentVolume) -> impl Iterator<Item = &'a PersistentVolume> {
+        let own = owners::key_of(volume);
+        let volumes = location_of(volume).and_then(|location| self.storage.volumes_by_location.get(&location));
+        let others = volumes.into_iter().flatten().filter(move |key| **key != own);
+        others.filter_map(|key| self.get(key))
+    }
+
+    /// Returns the volumes whose directories a node must remove, sorted by name. A directory that another volume names stays.
     pub fn volumes_to_remove<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a PersistentVolume> {
         let volumes = self.storage.volumes_to_remove.get(node);
-        volumes.into_iter().flatten().filter_map(|key| self.get(key))
+        let volumes = volumes
+            .into_iter()
+            .flatten()
+            .filter_map(|key| self.get::<PersistentVolume>(key));
+        volumes.filter(|volume| self.twins_of(volume).next().is_none())
     }
 
     /// Returns the attachments of a volume, sorted by name.
