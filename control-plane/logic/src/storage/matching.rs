@@ -55,11 +55,7 @@ pub(crate) fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim)
         "volumeAttributesClassName does not match"
     } else if !has_same_mode(volume, claim) {
         "incompatible volumeMode"
-    } else if !asked
-        .access_modes
-        .iter()
-        .all(|mode| offered.access_modes.contains(mode))
-    {
+    } else if !has_access_modes(volume, claim) {
         "incompatible accessMode"
     } else {
         return None;
@@ -75,6 +71,14 @@ pub(crate) fn has_same_mode(volume: &PersistentVolume, claim: &PersistentVolumeC
     ];
     let [offered, asked] = modes.map(|mode| mode.unwrap_or("Filesystem"));
     offered == asked
+}
+
+fn has_access_modes(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    let (offered, asked) = (storage::volume_spec(volume), storage::claim_spec(claim));
+    asked
+        .access_modes
+        .iter()
+        .all(|mode| offered.access_modes.contains(mode))
 }
 
 fn is_large_enough(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
@@ -97,6 +101,7 @@ pub(crate) fn reserved_volume<'w>(world: &'w World, claim: &PersistentVolumeClai
             && !owners::is_terminating(*volume)
             && is_large_enough(volume, claim)
             && has_same_mode(volume, claim)
+            && has_access_modes(volume, claim)
     })
 }
 

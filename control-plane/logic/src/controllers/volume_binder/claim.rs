@@ -69,7 +69,7 @@ impl<'w> Pass<'w> {
         let volume: Option<&PersistentVolume> = self.world.get(&key);
         let reference = volume.and_then(|volume| storage::volume_spec(volume).claim_ref.as_ref());
         match (volume, reference) {
-            (Some(volume), None) => self.bind(volume),
+            (Some(volume), None) => self.bind_again(volume),
             (Some(volume), Some(reference)) if reference.uid == owners::uid_of(self.claim) => self.bind(volume),
             (Some(_), Some(_)) => self.lose(
                 "ClaimMisbound",
@@ -83,6 +83,21 @@ impl<'w> Pass<'w> {
                 "ClaimLost",
                 "Bound claim has lost its PersistentVolume. Data on the volume is lost!",
             ),
+        }
+    }
+
+    /// Binds a free volume to a claim that says it had it. Users can write that annotation, so only the phase proves it.
+    fn bind_again(&mut self, volume: &PersistentVolume) {
+        let is_proven = self.claim.status.as_ref().is_some_and(|status| status.phase == "Bound");
+        match matching::mismatch(volume, self.claim).filter(|_| !is_proven) {
+            Some(why) => {
+                let name = &metadata_of(volume).name;
+                self.lose(
+                    "VolumeMismatch",
+                    &format!("Cannot bind to requested volume {name:?}: {why}"),
+                );
+            }
+            None => self.bind(volume),
         }
     }
 

@@ -223,7 +223,10 @@ fn a_claim_that_cannot_get_a_volume_says_so_once() {
         assert_eq!(harness.messages(reason).len(), 1, "{spec}");
         assert_eq!(harness.get::<PersistentVolumeClaim>("default", "data"), &told);
 
-        let reserved = json!({"claimRef": {"namespace": "default", "name": "data"}});
+        let reserved = json!({
+            "claimRef": {"namespace": "default", "name": "data"},
+            "accessModes": ["ReadWriteOnce", "ReadWriteMany"],
+        });
         harness.create(volume("late", "5Gi", &reserved));
         harness.settle();
         assert_eq!(
@@ -569,4 +572,55 @@ fn local_path_makes_no_empty_clone() {
     harness.settle();
     assert_eq!(state_of(&harness, "copy").0, "Pending");
     assert!(harness.messages("ProvisioningFailed")[0].contains("dataSource"));
+}
+
+#[test]
+fn a_reserved_volume_needs_the_access_modes() {
+    let mut harness = Harness::new(0, 1);
+    let reserved = json!({"claimRef": {"namespace": "default", "name": "data"}});
+    harness.create(volume("reserved", "5Gi", &reserved));
+    harness.create(claim("data", &json!({"accessModes": ["ReadWriteMany"]})));
+    harness.settle();
+    assert_eq!(state_of(&harness, "data").0, "Pending");
+}
+
+#[test]
+fn a_forged_binding_gets_only_a_volume_that_fits() {
+    for (class, phase) in [("slow", "Lost"), ("fast", "Bound")] {
+        let mut harness = Harness::new(0, 1);
+        harness.create(volume("disk", "5Gi", &json!({"storageClassName": "fast"})));
+        let mut forged = claim("data", &json!({"storageClassName": class, "volumeName": "disk"}));
+        let annotations = &mut forged.metadata.as_mut().unwrap().annotations;
+        annotations.insert(BIND_COMPLETED.into(), "yes".into());
+        harness.create(forged);
+        harness.settle();
+        assert_eq!(state_of(&harness, "data").0, phase);
+    }
+}
+
+#[test]
+fn a_directory_stays_for_a_copy_of_its_volume() {
+    for copies_first in [true, false] {
+        let mut harness = with_local_path(1, 1);
+        harness.change::<Node>("", "node-0", |node| {
+            let annotations = &mut node.metadata.as_mut().unwrap().annotations;
+            annotations.insert("trireme.io/volume-directory".into(), "/mnt/volumes".into());
+        });
+        harness.create(local_claim("data"));
+        harness.create(pod("web", "data"));
+        harness.settle();
+        let mut copy = harness.list::<PersistentVolume>()[0].clone();
+        copy.metadata.as_mut().unwrap().name = "copy".into();
+        harness.delete::<Pod>("default", "web", Some(0));
+        harness.delete::<PersistentVolumeClaim>("default", "data", None);
+        if !copies_first {
+            harness.settle();
+        }
+        harness.create(copy);
+        assert_eq!(harness.store.volumes_to_remove("node-0").count(), 0);
+        harness.settle();
+        assert_eq!(harness.list::<PersistentVolume>().len(), 1);
+        assert_eq!(storage::volume_phase(harness.get("", "copy")), "Released");
+        assert!(!harness.messages("VolumeFailedDelete").is_empty());
+    }
 }
