@@ -207,6 +207,7 @@ fn collect(world: &World, key: &ObjectKey, outcome: &mut Outcome) {
     let writes = abandoned
         .into_iter()
         .flat_map(|dependent| release_or_delete(world, dependent));
+    outcome.outlasts_refusals = true;
     outcome.writes.extend(within_size(writes));
 }
 
@@ -272,7 +273,11 @@ fn delete_first(world: &World, owner: &dyn Object, outcome: &mut Outcome) {
     let dependents = awaited(world, uid, true).chain(awaited(world, uid, false));
     let writes = dependents.flat_map(|dependent| release_or_delete(world, dependent));
     outcome.writes.extend(within_size(writes.take(WRITES_PER_RECONCILE)));
-    if outcome.writes.len() < WRITES_PER_RECONCILE && awaited(world, uid, true).next().is_none() {
+    let is_blocked = awaited(world, uid, true).next().is_some();
+    // Otherwise `on_refusal` must run, which lets the owner go.
+    outcome.outlasts_refusals = is_blocked;
+    // The deletion of a dependent that has changed does nothing. Only the next reconcile shows that none is left.
+    if !is_blocked && outcome.writes.is_empty() {
         outcome.writes.push(without_finalizer(owner, FOREGROUND));
     }
 }

@@ -324,3 +324,39 @@ fn foreground_deletes_dependents_that_do_not_block() {
     let owner = metadata_of(harness.get::<ConfigMap>("default", "owner"));
     assert_eq!(owner.finalizers, ["example.com/wait"]);
 }
+
+#[test]
+fn foreground_deletes_a_dependent_that_does_not_block_and_has_dependents() {
+    let mut harness = Harness::with(vec![Box::new(GarbageCollector)], 12);
+    let mut owner = config("owner", vec![]);
+    owner.metadata.as_mut().unwrap().finalizers = vec![FOREGROUND.into(), "example.com/wait".into()];
+    harness.create(owner);
+    for (owner, dependent) in [("owner", "child"), ("child", "grandchild")] {
+        let owner = reference("v1", "ConfigMap", owner, &uid(&harness, owner));
+        harness.create(config(dependent, vec![owner]));
+    }
+    harness.delete::<ConfigMap>("default", "owner", None);
+    harness.settle();
+    assert_eq!(names(&harness), ["owner"]);
+}
+
+#[test]
+fn a_dependent_that_takes_no_write_keeps_no_other() {
+    for finalizers in [vec![], vec![FOREGROUND.to_owned()]] {
+        let mut harness = Harness::with(vec![Box::new(GarbageCollector)], 13);
+        let mut owner = config("owner", vec![]);
+        owner.metadata.as_mut().unwrap().finalizers = finalizers;
+        harness.create(owner);
+        let owner = OwnerReference {
+            block_owner_deletion: Some(true),
+            ..reference("v1", "ConfigMap", "owner", &uid(&harness, "owner"))
+        };
+        let other = reference("example.com/v1", "Unknown", "other", "other");
+        harness.create(config("a", vec![owner.clone(), other]));
+        harness.create(config("b", vec![owner]));
+        harness.full.insert(ObjectKey::new("default", "a"), 0);
+        harness.delete::<ConfigMap>("default", "owner", None);
+        harness.settle();
+        assert!(!names(&harness).contains(&"b".to_owned()));
+    }
+}
