@@ -55,13 +55,7 @@ impl Controller for CronJobController {
             return Outcome::default();
         };
         let spec = cron.spec.clone().unwrap_or_default();
-        let mut pass = Pass {
-            cron,
-            jobs: world.controlled_by::<Job>(owners::uid_of(cron)).collect(),
-            status: cron.status.clone().unwrap_or_default(),
-            now: context.now,
-            outcome: Outcome::default(),
-        };
+        let mut pass = Pass::new(world, cron, context.now);
         pass.follow_jobs();
         pass.delete_old_jobs(&spec);
         let is_closed = owners::is_terminating(cron) || world.is_namespace_closed(&key.namespace);
@@ -71,18 +65,20 @@ impl Controller for CronJobController {
         pass.finish()
     }
 
-    fn on_refusal(&self, world: &World, key: &ObjectKey, refusal: &Refusal, _context: &Context) -> Outcome {
+    fn on_refusal(&self, world: &World, key: &ObjectKey, refusal: &Refusal, context: &Context) -> Outcome {
         let (reason, doing) = match refusal.action {
             Action::Create => ("FailedCreate", "Error creating job"),
             Action::Delete => ("FailedDelete", "Deleted job"),
             Action::Update => return Outcome::default(),
         };
-        let message = format!("{doing}: {}", refusal.message);
-        let event = |cron: &CronJob| EventRecord::about(cron, EventType::Warning, reason, message);
-        Outcome {
-            events: world.get::<CronJob>(key).map(event).into_iter().collect(),
-            ..Outcome::default()
-        }
+        let Some(cron) = world.get::<CronJob>(key) else {
+            return Outcome::default();
+        };
+        // The time of the last run stays, so that the refused one is tried again.
+        let mut pass = Pass::new(world, cron, context.now);
+        pass.follow_jobs();
+        pass.tell(EventType::Warning, reason, format!("{doing}: {}", refusal.message));
+        pass.finish()
     }
 }
 
@@ -95,7 +91,17 @@ struct Pass<'a> {
     outcome: Outcome,
 }
 
-impl Pass<'_> {
+impl<'a> Pass<'a> {
+    fn new(world: &'a World, cron: &'a CronJob, now: Time) -> Self {
+        Self {
+            cron,
+            jobs: world.controlled_by::<Job>(owners::uid_of(cron)).collect(),
+            status: cron.status.clone().unwrap_or_default(),
+            now,
+            outcome: Outcome::default(),
+        }
+    }
+
     /// Updates the running Jobs and the last success in the status.
     fn follow_jobs(&mut self) {
         let known = std::mem::take(&mut self.status.active);

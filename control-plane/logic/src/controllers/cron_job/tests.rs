@@ -243,3 +243,27 @@ fn a_reconcile_does_not_move_an_interval() {
     harness.pass_seconds(28 * 60);
     assert_eq!(created(&harness), 3);
 }
+
+#[test]
+fn the_status_follows_the_jobs_while_a_new_one_is_refused() {
+    let mut harness = Harness::new(1, 1);
+    create(&mut harness, |_| {});
+    harness.pass_seconds(TO_MINUTE);
+    let name = running(&harness).remove(0);
+    harness.delete::<Job>("default", &name, None);
+    let key = ObjectKey::new("default", "tick");
+    let refusal = Refusal::new((Action::Create, &Job::INFO, key.clone()), "exceeded quota".into());
+    let context = Context {
+        now: at(TO_MINUTE + 60),
+        seed: 0,
+    };
+    let outcome = CronJobController.on_refusal(&harness.store, &key, &refusal, &context);
+    let [Write::UpdateStatus(written)] = outcome.writes.as_slice() else {
+        panic!("{:?}", outcome.writes)
+    };
+    let status = written.downcast_ref::<CronJob>().unwrap().status.clone().unwrap();
+    assert_eq!(
+        (status.active.len(), status.last_schedule_time),
+        (0, Some(at(TO_MINUTE)))
+    );
+}
