@@ -189,7 +189,10 @@ impl Subject<'_> {
                 name_of(metric)
             )
         })?;
-        let target = source.target.clone().unwrap_or_default();
+        // As in Kubernetes, the type selects the target only for this source.
+        let mut target = source.target.clone().unwrap_or_default();
+        target.value = target.value.filter(|_| target.r#type == "Value");
+        target.average_value = target.average_value.filter(|_| target.r#type == "AverageValue");
         let (replicas, current) = self.for_total(total, &target, "object")?;
         Ok(Proposal {
             replicas,

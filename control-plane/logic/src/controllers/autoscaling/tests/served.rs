@@ -132,3 +132,17 @@ fn the_queries_of_a_namespace_are_limited() {
     }
     assert!((most / 2..most).contains(&queries(&harness.store).len()));
 }
+
+#[test]
+fn the_type_selects_the_target_of_an_object_metric() {
+    for (kind, expected) in [("Value", 2), ("AverageValue", 8)] {
+        let source = json!({
+            "metric": {"name": "jobs"},
+            "describedObject": {"apiVersion": "v1", "kind": "Service", "name": "web"},
+            "target": {"type": kind, "value": "40", "averageValue": "5"},
+        });
+        let mut harness = cluster(2, metrics(&json!({"type": "Object", "object": source})), 1);
+        run(&mut harness, 420, 40);
+        assert_eq!(size(&harness), expected, "{kind}");
+    }
+}
