@@ -94,6 +94,12 @@ pub const ENCRYPTED_WRITE_ATTEMPTS_MAX: usize = 8;
 /// Maximum number of attempts to write the recovery record while other servers write it.
 pub const RECOVERY_RECORD_ATTEMPTS_MAX: usize = 8;
 
+/// Maximum number of cluster keys that a server keeps. All must fit into the header of a backup.
+pub const CLUSTER_KEYS_MAX: usize = 512;
+
+/// Time limit for a server to store a new cluster key.
+pub const CLUSTER_KEY_SEND_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Maximum number of expired certificates of people that are removed from their record when one is added.
 pub const EXPIRED_CERTIFICATES_REMOVED: usize = 100;
 
@@ -550,6 +556,9 @@ pub const QUOTA_COUNT_POLL: Duration = Duration::from_millis(20);
 
 /// Number of metrics that are asked for at the same time.
 pub const AUTOSCALER_METRICS_CONCURRENT: usize = 16;
+
+/// Time for the response with one metric. Adapters ask other systems first. It leaves a part of the round to further metrics.
+pub const AUTOSCALER_METRIC_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum number of concurrent calls of one webhook. Further ones wait within their time limit.
 pub const WEBHOOK_CALLS_MAX: usize = 256;

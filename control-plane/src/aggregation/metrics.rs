@@ -10,6 +10,7 @@ use trireme_logic::{
 use trireme_proto::api::authentication::v1::UserInfo;
 
 use super::AggregatedServers;
+use crate::limits::AUTOSCALER_METRIC_TIMEOUT;
 
 /// Characters that are encoded in a parameter.
 const IN_PARAMETER: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -30,7 +31,9 @@ impl AggregatedServers {
         if !api.is_available {
             return Err(format!("the API server for {} is not available", api.api_version()));
         }
-        let (status, body) = self.ask(api, user, Method::GET, &target(api, query)).await?;
+        let (status, body) = self
+            .ask_within(AUTOSCALER_METRIC_TIMEOUT, api, user, Method::GET, &target(api, query))
+            .await?;
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         if status == StatusCode::OK {
             return MetricValue::read_list(&body);

@@ -10,7 +10,7 @@ mod headers;
 mod metrics;
 mod resources;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use axum::body::Body;
@@ -80,6 +80,18 @@ impl AggregatedServers {
         method: Method,
         target: &str,
     ) -> Result<(StatusCode, Bytes), String> {
+        self.ask_within(AGGREGATED_ANSWER_TIMEOUT, api, user, method, target)
+            .await
+    }
+
+    async fn ask_within(
+        &self,
+        timeout: Duration,
+        api: &AggregatedApi,
+        user: &UserInfo,
+        method: Method,
+        target: &str,
+    ) -> Result<(StatusCode, Bytes), String> {
         let request = Request::builder()
             .method(method)
             .uri(target)
@@ -94,7 +106,7 @@ impl AggregatedServers {
             let body = body.map_err(|error| error.to_string())?;
             Ok((parts.status, body.to_bytes()))
         };
-        let answered = tokio::time::timeout(AGGREGATED_ANSWER_TIMEOUT, exchange).await;
+        let answered = tokio::time::timeout(timeout, exchange).await;
         answered.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))
     }
 
