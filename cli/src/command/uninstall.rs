@@ -90,19 +90,20 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
         return Err(Failure::new(Exit::Other, "nothing was changed").into());
     }
     let progress = Progress::start();
+    // The cluster can refuse this step, so nothing stops before it.
+    if let (Some(server), Some(membership)) = (server, &membership)
+        && let Err(error) = membership.leave(&progress).await
+    {
+        if !args.force {
+            return Err(still_member(&format!("{error:#}")));
+        }
+        warn(format!(
+            "the cluster still counts this server; run on another one: trireme cluster remove {}",
+            server.installed.name
+        ));
+    }
     // The agent first: its pods need the servers to end properly.
     for one in found.iter().rev() {
-        if let (Daemon::Server, Some(membership)) = (one.installed.daemon, &membership)
-            && let Err(error) = membership.leave(&progress).await
-        {
-            if !args.force {
-                return Err(still_member(&format!("{error:#}")));
-            }
-            warn(format!(
-                "the cluster still counts this server; run on another one: trireme cluster remove {}",
-                one.installed.name
-            ));
-        }
         stop(one, &progress).await?;
     }
     // Only now, because an agent that has only settings can name the directory of the server.
