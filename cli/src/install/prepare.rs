@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use rustls::pki_types::{CertificateDer, pem::PemObject};
 use trireme_client::token::{CaDigest, Token};
 
 use super::checks::{self, Finding, Needs};
@@ -10,7 +11,7 @@ use super::plan::{self, Plan};
 use super::target::Target;
 use super::{machine, service};
 use crate::args;
-use crate::command::server::{default_name, known_host};
+use crate::command::server::{default_name, identity_in, known_host};
 use crate::config_file::flags::parse_alone;
 use crate::config_file::{ConfigFile, DEFAULT_PATH, Daemon, Settings, edit};
 use crate::exit::{Exit, Failure};
@@ -67,25 +68,42 @@ pub(crate) async fn prepare(
 
 /// Returns true if the data directory belongs to a member of a cluster. Fails if a given token is of another cluster.
 pub(crate) fn has_joined(daemon: Daemon, data_dir: &Path, first: &Settings) -> Result<bool, Failure> {
-    let (identity, authority) = match daemon {
-        Daemon::Server => ("server.json", "pki/ca.crt"),
-        Daemon::Agent => ("identity/node.pem", "identity/ca.pem"),
+    let identity = match daemon {
+        Daemon::Server => "server.json",
+        Daemon::Agent => "identity/node.pem",
     };
     if !data_dir.join(identity).exists() {
         return Ok(false);
     }
-    let known = std::fs::read_to_string(data_dir.join(authority)).unwrap_or_default();
-    let known = CaDigest::of_pem(&known);
+    let known = known_authorities(daemon, data_dir);
     let token = first
         .get("token")
         .and_then(|token| token.as_str()?.parse::<Token>().ok());
-    match (known, token) {
-        (Some(known), Some(token)) if known != token.ca_digest => {
+    match token {
+        Some(token) if !known.is_empty() && !known.contains(&token.ca_digest) => {
             let message = format!("{} belongs to another cluster than the token", data_dir.display());
             Err(Failure::new(Exit::WrongCluster, message)
                 .help("run `trireme uninstall` first, or choose another directory with --data-dir"))
         }
         _ => Ok(true),
+    }
+}
+
+/// Returns the present authorities of a member's cluster, and those at its join. Scripts keep their token after a rotation.
+fn known_authorities(daemon: Daemon, data_dir: &Path) -> Vec<CaDigest> {
+    let in_file = |file: &str| -> Vec<CaDigest> {
+        let pem = std::fs::read(data_dir.join(file)).unwrap_or_default();
+        CertificateDer::pem_slice_iter(&pem)
+            .map_while(Result::ok)
+            .map(|der| CaDigest::of_der(&der))
+            .collect()
+    };
+    match daemon {
+        Daemon::Server => {
+            let joined = identity_in(data_dir).and_then(|identity| identity.joined_authority?.parse::<CaDigest>().ok());
+            in_file("pki/ca.crt").into_iter().chain(joined).collect()
+        }
+        Daemon::Agent => ["identity/ca.pem", "identity/joined-ca.pem"].map(in_file).concat(),
     }
 }
 
@@ -125,5 +143,48 @@ pub(crate) fn needs(command: args::Command, settings: &Settings, is_running: boo
             has_containers,
         }),
         _ => unreachable!("only daemons have settings"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use serde_json::json;
+    use trireme_client::token::TokenRole;
+
+    use super::*;
+
+    #[test]
+    fn the_token_of_the_join_is_accepted_after_a_rotation() {
+        let directory = tempfile::tempdir().unwrap();
+        let [old, new, foreign] = ["AAAA", "BBBB", "CCCC"]
+            .map(|body| format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n"));
+        let server = json!({
+            "cluster_id": "c", "server_id": 1, "name": "a", "api_address": "a:1", "peer_address": "a:2",
+            "founder": false, "joined_authority": CaDigest::of_pem(&old).unwrap().to_string(),
+        });
+        for (file, content) in [
+            ("server.json", &server.to_string()),
+            ("pki/ca.crt", &new),
+            ("identity/node.pem", &new),
+            ("identity/ca.pem", &new),
+            ("identity/joined-ca.pem", &old),
+        ] {
+            let path = directory.path().join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, content).unwrap();
+        }
+        for (authority, is_accepted) in [(old, true), (new, true), (foreign, false)] {
+            let token = Token {
+                role: TokenRole::Node,
+                ca_digest: CaDigest::of_pem(&authority).unwrap(),
+                id: "abc123".into(),
+                secret: "s".repeat(32),
+            };
+            let first = Settings::from_iter([("token".to_owned(), token.to_string().into())]);
+            for daemon in Daemon::ALL {
+                assert_eq!(has_joined(daemon, directory.path(), &first).is_ok(), is_accepted);
+            }
+        }
     }
 }

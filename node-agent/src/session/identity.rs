@@ -12,6 +12,8 @@ use x509_parser::pem::parse_x509_pem;
 const SECRET_MODE: u32 = 0o600;
 const IDENTITY_FILE: &str = "node.pem";
 const CA_FILE: &str = "ca.pem";
+/// Authorities at the time of the join. They are not trusted; `trireme install` recognizes the join token by them.
+const JOINED_CA_FILE: &str = "joined-ca.pem";
 const SERVERS_FILE: &str = "servers.json";
 /// Length of the secret that identifies this installation, in random bytes.
 const INSTALLATION_BYTES: usize = 24;
@@ -107,6 +109,7 @@ impl IdentityStore {
     }
 
     pub(crate) fn save(&self, credentials: &Credentials) -> io::Result<()> {
+        self.write(JOINED_CA_FILE, credentials.ca_pem.as_bytes())?;
         self.save_authorities(&credentials.ca_pem)?;
         self.save_servers(&credentials.servers)?;
         self.save_identity(&credentials.identity)
@@ -115,6 +118,12 @@ impl IdentityStore {
     /// Stores a renewed certificate, and then the authorities. An agent with the cluster's present authorities requests no
     /// certificate, so they must not be on disk before it.
     pub(crate) fn save_renewed(&self, identity: &Identity, ca_pem: &str) -> io::Result<()> {
+        // Earlier versions joined without this file.
+        if !self.directory.join(JOINED_CA_FILE).exists()
+            && let Ok(former) = std::fs::read(self.directory.join(CA_FILE))
+        {
+            self.write(JOINED_CA_FILE, &former)?;
+        }
         self.save_identity(identity)?;
         self.save_authorities(ca_pem)
     }
@@ -248,6 +257,8 @@ mod tests {
         std::fs::remove_dir(&obstacle).unwrap();
         store.save_renewed(&identity, "new").unwrap();
         assert_eq!(authorities(), "new");
+        store.save_renewed(&identity, "newer").unwrap();
+        assert_eq!(std::fs::read(store.directory.join(JOINED_CA_FILE)).unwrap(), b"old");
     }
 
     #[test]
