@@ -25,8 +25,20 @@ const FIRST: [&str; 5] = [
     "secrets",
 ];
 
-/// Types that need others, or that could refuse objects which were there before them.
-const LAST: [&str; 4] = ["endpoints", "pods", "limitranges", "resourcequotas"];
+/// Types that need others, or that could refuse objects which were there before them. Workloads follow the limits for their new pods.
+const LAST: [&str; 11] = [
+    "endpoints",
+    "pods",
+    "limitranges",
+    "resourcequotas",
+    "replicationcontrollers",
+    "replicasets",
+    "deployments",
+    "statefulsets",
+    "daemonsets",
+    "jobs",
+    "cronjobs",
+];
 
 impl Undo<'_> {
     /// Creates the content that a holder had at `revision`, and leaves existing objects alone. One object's failure does not stop the
@@ -183,6 +195,14 @@ mod tests {
             let status = json!({"conditions": [{"type": condition, "status": "True"}]});
             let job = Object::new(json!({"apiVersion": "batch/v1", "kind": "Job", "status": status}));
             assert_eq!(has_finished(&job.unwrap()), expected, "{condition}");
+        }
+    }
+
+    #[test]
+    fn limits_come_before_workloads() {
+        for workload in ["deployments", "statefulsets", "jobs"] {
+            let order = ["secrets", "services", "pods", "limitranges", "resourcequotas", workload];
+            assert!(order.map(rank).is_sorted(), "{workload}");
         }
     }
 }
