@@ -369,7 +369,8 @@ impl Resources {
     }
 
     /// Reads an object, calls `change`, and writes the result if the object has not changed; otherwise starts again.
-    /// Writes nothing if `change` returns the same object.
+    /// Writes nothing if `change` returns the same object. The last attempt writes labels and annotations whatever the version is, as
+    /// `kubectl` always does.
     pub(crate) async fn change(
         &self,
         resource: &ResourceRef,
@@ -384,7 +385,9 @@ impl Resources {
                 wanted["metadata"]["annotations"][CHANGE_CAUSE] = Value::from(cause.as_str());
             }
             let patch = crate::apply::diff::between(live.value(), &wanted);
-            match self.patch_live(resource, &live, patch, options).await {
+            let is_forced = attempt == limits::CONFLICT_RETRIES && has_only_labels_and_annotations(&patch);
+            let condition = if is_forced { "uid" } else { "resourceVersion" };
+            match self.patch_if_same(condition, resource, &live, patch, options).await {
                 Err(error) if error.is_conflict() && attempt < limits::CONFLICT_RETRIES => attempt += 1,
                 other => return Ok(other?),
             }
@@ -394,6 +397,19 @@ impl Resources {
     /// Patches an object. The server refuses the patch if the object has changed since it was read.
     pub(crate) async fn patch_live(
         &self,
+        resource: &ResourceRef,
+        live: &Object,
+        patch: Value,
+        options: &WriteOptions,
+    ) -> Result<Changed, ClientError> {
+        self.patch_if_same("resourceVersion", resource, live, patch, options)
+            .await
+    }
+
+    /// Patches an object if this field of its metadata is still that of `live`.
+    async fn patch_if_same(
+        &self,
+        field: &str,
         resource: &ResourceRef,
         live: &Object,
         mut patch: Value,
@@ -406,7 +422,7 @@ impl Resources {
                 warnings: Vec::new(),
             });
         }
-        patch["metadata"]["resourceVersion"] = Value::from(live.resource_version());
+        patch["metadata"][field] = Value::from(live.text(&format!("/metadata/{field}")));
         let item = self.merge_patch(resource, &patch, options).await?;
         let object = object_of(&item).map_err(|e| ClientError::Decode(format!("{e:#}")))?;
         // The server sets defaults and normalizes values, so only its response shows whether anything changed.
@@ -421,6 +437,15 @@ impl Resources {
             warnings: item.warnings,
         })
     }
+}
+
+fn has_only_labels_and_annotations(patch: &Value) -> bool {
+    let has_only = |value: &Value, keys: &[&str]| {
+        value
+            .as_object()
+            .is_some_and(|map| map.keys().all(|key| keys.contains(&key.as_str())))
+    };
+    has_only(patch, &["metadata"]) && has_only(&patch["metadata"], &["labels", "annotations"])
 }
 
 fn same_but_version(a: &Object, b: &Object) -> bool {
