@@ -164,6 +164,7 @@ pub(crate) fn adapt(words: Vec<OsString>, root: &Command) -> Result<Vec<OsString
         debugs_pod: !names_verb_of_debug(&words, root),
         template: None,
         output: None,
+        next_verb: None,
     };
     let mut words = words.into_iter().peekable();
     adapted.words.extend(words.next());
@@ -203,6 +204,8 @@ struct Adapted<'c> {
     template: Option<String>,
     /// Position and name of an output format without a template.
     output: Option<(usize, String)>,
+    /// Position for the next subcommand, if clap accepts no options before it.
+    next_verb: Option<usize>,
 }
 
 impl Adapted<'_> {
@@ -210,8 +213,13 @@ impl Adapted<'_> {
         let is_option = self.line.pending.is_none() && !self.line.is_escaped && word.starts_with('-');
         if !is_option {
             let is_output = self.line.pending.is_some_and(|option| option.get_id() == "output");
+            let depth = self.line.path.len();
             self.line.push(word);
-            self.words.push(word.into());
+            if self.line.path.len() > depth {
+                self.push_verb(word);
+            } else {
+                self.words.push(word.into());
+            }
             if is_output {
                 self.note_output(word);
             }
@@ -285,6 +293,20 @@ impl Adapted<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Adds a subcommand: `create -n shop secret` becomes `create secret -n shop`.
+    fn push_verb(&mut self, verb: &str) {
+        let position = self.next_verb.unwrap_or(self.words.len());
+        self.words.insert(position, verb.into());
+        if let Some((output, _)) = &mut self.output
+            && *output >= position
+        {
+            *output += 1;
+        }
+        if self.next_verb.is_some() || self.line.command.is_args_conflicts_with_subcommands_set() {
+            self.next_verb = Some(position + 1);
+        }
     }
 
     /// Remembers an output format that needs a template.
@@ -408,6 +430,12 @@ mod tests {
             ("get pods -v=8 --retries=5", "get pods --verbose"),
             ("get pods -v6 -o wide", "get pods --verbose -o wide"),
             ("get pods -v2", "get pods"),
+            ("create -n job secret generic a", "create secret generic -n job a"),
+            ("create -o template ns a --template=x", "create ns -o template=x a"),
+            (
+                "apply -n a view-last-applied pod/b",
+                "apply view-last-applied -n a pod/b",
+            ),
             (
                 "get pods -v 9 --v 2 --vmodule a=1 -o wide",
                 "get pods --verbose -o wide",
@@ -445,6 +473,24 @@ mod tests {
             let adapted = adapt(words.collect(), &root).unwrap();
             let adapted: Vec<_> = adapted[1..].iter().map(|word| word.to_string_lossy()).collect();
             assert_eq!(adapted.join(" "), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn lists_are_split_at_commas() {
+        for (kind, option) in [
+            ("configmap", "from-file"),
+            ("configmap", "from-env-file"),
+            ("deployment", "image"),
+        ] {
+            let line = format!("trireme create {kind} x --{option}=a,b");
+            let matches = Cli::command().try_get_matches_from(line.split(' ')).unwrap();
+            let (_, of_kind) = matches.subcommand().unwrap().1.subcommand().unwrap();
+            assert_eq!(
+                of_kind.get_raw(&option.replace('-', "_")).unwrap().count(),
+                2,
+                "{option}"
+            );
         }
     }
 }

@@ -31,10 +31,10 @@ pub(super) struct DataArgs {
     #[arg(long, value_name = "KEY=VALUE")]
     from_literal: Vec<String>,
     /// [KEY=]FILE, or a folder with files; repeatable
-    #[arg(long, value_name = "[KEY=]FILE")]
+    #[arg(long, value_name = "[KEY=]FILE", value_delimiter = ',')]
     from_file: Vec<String>,
     /// File with lines KEY=VALUE; repeatable
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_delimiter = ',')]
     from_env_file: Vec<PathBuf>,
     /// Add a hash of the content to the name
     #[arg(long)]

@@ -14,7 +14,7 @@ pub(super) struct DeploymentArgs {
     /// Name
     name: String,
     /// Image of a container; repeatable
-    #[arg(long, required = true)]
+    #[arg(long, required = true, value_delimiter = ',')]
     image: Vec<String>,
     /// Number of pods
     #[arg(short = 'r', long, default_value_t = 1)]
