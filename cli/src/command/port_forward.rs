@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use trireme_client::ClientError;
-use trireme_proto::v1::{PortAction, stream_target::Action};
+use trireme_proto::v1::{PortAction, ResourceRef, stream_target::Action};
 
 use crate::exit::{Exit, Failure, without_number};
 use crate::limits;
@@ -60,6 +60,11 @@ pub(crate) async fn run(args: PortForwardArgs, session: &Session) -> Result<()> 
         _ => None,
     };
     let pod = pods::find(&args.target, false, &discovery, session).await?;
+    if has_finished(&pod) {
+        let message = format!("{} has finished; name a running pod", pod.title());
+        return Err(Failure::new(Exit::Other, message).into());
+    }
+    let place = reference(discovery.resource("pods")?, pod.namespace(), pod.name());
     let ports: Result<Vec<Forwarded>, Failure> = args
         .ports
         .iter()
@@ -83,7 +88,14 @@ pub(crate) async fn run(args: PortForwardArgs, session: &Session) -> Result<()> 
             // All addresses have the same port, even if any would do.
             port.local = local.port();
             say(format!("Forwarding from {local} -> {}", port.remote))?;
-            listeners.spawn(serve(session.clone(), pod.clone(), listener, local.port(), port.remote));
+            listeners.spawn(serve(
+                session.clone(),
+                pod.clone(),
+                place.clone(),
+                listener,
+                local.port(),
+                port.remote,
+            ));
         }
     }
     while let Some(ended) = listeners.join_next().await {
@@ -92,8 +104,15 @@ pub(crate) async fn run(args: PortForwardArgs, session: &Session) -> Result<()> 
     Ok(())
 }
 
-/// Accepts connections until the pod no longer exists.
-async fn serve(session: Session, pod: Object, listener: TcpListener, local: u16, remote: u16) -> Result<()> {
+/// Accepts connections until one fails because the pod is gone or has finished.
+async fn serve(
+    session: Session,
+    pod: Object,
+    place: ResourceRef,
+    listener: TcpListener,
+    local: u16,
+    remote: u16,
+) -> Result<()> {
     let mut connections = JoinSet::new();
     loop {
         let connection = tokio::select! {
@@ -104,22 +123,31 @@ async fn serve(session: Session, pod: Object, listener: TcpListener, local: u16,
             accepted = listener.accept() => accepted?.0,
         };
         let _ = say(format!("Handling connection for {local}"));
-        let (session, pod) = (session.clone(), pod.clone());
+        let (session, pod, place) = (session.clone(), pod.clone(), place.clone());
         connections.spawn(async move {
-            match forward(&session, &pod, connection, remote).await {
-                Err(error) if client_error(&error).is_some_and(ClientError::is_not_found) => {
-                    // Scripts start the command again, which then finds another pod.
-                    Err(Failure::new(Exit::Other, "lost connection to pod"))
+            let Err(error) = forward(&session, &pod, connection, remote).await else {
+                return Ok(());
+            };
+            if !client_error(&error).is_some_and(ClientError::is_not_found) {
+                let message = Failure::of(&error).message;
+                tell!("error: forwarding {local} -> {remote} failed: {message}");
+                if !session
+                    .resources()
+                    .get(&place)
+                    .await
+                    .is_ok_and(|pod| has_finished(&pod))
+                {
+                    return Ok(());
                 }
-                Err(error) => {
-                    let message = Failure::of(&error).message;
-                    tell!("error: forwarding {local} -> {remote} failed: {message}");
-                    Ok(())
-                }
-                Ok(()) => Ok(()),
             }
+            // Scripts start the command again, which then finds another pod.
+            Err(Failure::new(Exit::Other, "lost connection to pod"))
         });
     }
+}
+
+fn has_finished(pod: &Object) -> bool {
+    matches!(pod.text("/status/phase"), "Succeeded" | "Failed")
 }
 
 fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
