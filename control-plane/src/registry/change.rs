@@ -19,6 +19,7 @@ use super::{
     Registry, Stored, at_revision,
     charge::add_charges,
     claims::{ClaimContext, add_claims},
+    conversion::with_stored_spec,
     large_objects, object_range, put,
     stored::{encode, encode_deleted},
     working_memory,
@@ -28,7 +29,7 @@ use crate::{
         admit::{AdmittedChange, ChangeOutcome, Charge},
         change::ProposedChange,
     },
-    auth::Permit,
+    auth::{Permit, Subresource},
     limits,
     status::ApiError,
 };
@@ -160,7 +161,7 @@ impl Registry {
             };
             let is_stored_converted = is_converted && !attempts.dry_run;
             let step = match admitted {
-                Ok(change) if is_stored_converted => self.converted_step(change, &reading.stored).await,
+                Ok(change) if is_stored_converted => self.converted_step(permit, change, &reading.stored).await,
                 Ok(change) => Step::of(change, &reading.stored, context.as_ref()),
                 Err(error) => Err(error),
             };
@@ -214,17 +215,24 @@ impl Registry {
 
     /// Encodes a change of a custom object in the storage version. An object in an older version is stored again even if nothing
     /// changes: programs rely on that to bring all objects into the storage version.
-    async fn converted_step(&self, change: AdmittedChange, before: &Stored) -> Result<Step, ApiError> {
+    async fn converted_step(&self, permit: &Permit, change: AdmittedChange, before: &Stored) -> Result<Step, ApiError> {
         let mut object = match change.into_outcome() {
             ChangeOutcome::Unchanged if !before.is_outdated() => return Ok(Step::Nothing),
             ChangeOutcome::Unchanged => before.decode()?,
             ChangeOutcome::Replace(object) => object,
             ChangeOutcome::Remove(object) => return Step::of(AdmittedChange::removal(object), before, None),
         };
-        match self.encode_converted(&mut *object).await? {
-            value if value == before.value() => Ok(Step::Nothing),
-            value => Ok(Step::Put(object, value)),
+        let mut value = self.encode_converted(&mut *object).await?;
+        if permit
+            .request_info()
+            .is_some_and(|info| info.subresource() == Subresource::Status)
+        {
+            value = with_stored_spec(value, before)?;
         }
+        if value == before.value() {
+            return Ok(Step::Nothing);
+        }
+        Ok(Step::Put(object, value))
     }
 
     async fn read_for_change(&self, ops: &'static dyn KindOps, key: &ObjectKey) -> Result<Option<Reading>, ApiError> {

@@ -43,6 +43,20 @@ pub(super) fn is_converted_for_store(info: &KindInfo) -> bool {
     converted_kind(info).is_some_and(|kind| !std::ptr::eq(kind.storage_version(), kind))
 }
 
+/// Restores the fields beside the status that the version of a request lacks. `written` is the result of a status update.
+///
+/// # Errors
+/// Those of decoding, and `RequestEntityTooLarge`.
+pub(super) fn with_stored_spec(written: Bytes, before: &Stored) -> Result<Bytes, ApiError> {
+    let Some(storage) = custom_kind(before.kind()).and_then(CustomKind::differing_storage_version) else {
+        return Ok(written);
+    };
+    let before = before.undecoded().shown_by(storage);
+    let mut object = before.decode_part(written)?;
+    object.prepare_status_update(&*before.decode()?);
+    encode(&mut *object)
+}
+
 impl Registry {
     /// Brings objects of a kind into the version in which they are shown, as far as only a webhook can do that. Nothing may have
     /// looked at them before.

@@ -228,6 +228,13 @@ impl CustomKind {
         version.is_some_and(|version| version != self.storage_version().info.version)
     }
 
+    /// Returns the storage version if it has another schema, and no webhook converts between them. This version can then lack
+    /// fields of stored objects.
+    pub fn differing_storage_version(&self) -> Option<&'static Self> {
+        let storage = self.storage_version();
+        (self.converter().is_none() && storage.schema_id != self.schema_id).then_some(storage)
+    }
+
     /// Returns the webhook that converts objects between versions; `None` if only their `apiVersion` differs.
     pub fn converter(&self) -> Option<&'static WebhookConversion> {
         self.family().0.converter.as_ref()

@@ -54,14 +54,22 @@ fn version(name: &str, storage: bool, fields: &[&str]) -> Value {
 
 /// Defines gates, whose objects `client` converts. The leader's part in it is played by the test.
 async fn define(admin: &Http<'_>, client: Value) {
+    let versions = [
+        version("v1", false, &["address"]),
+        version("v2", true, &["host", "port"]),
+    ];
+    let webhook = json!({"clientConfig": client, "conversionReviewVersions": ["v1"]});
+    define_versions(admin, &versions, &json!({"strategy": "Webhook", "webhook": webhook})).await;
+}
+
+async fn define_versions(admin: &Http<'_>, versions: &[Value], conversion: &Value) {
     let names = json!({"plural": "gates", "singular": "gate", "kind": "Gate", "listKind": "GateList"});
     let definition = json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": {"name": "gates.example.com"},
         "spec": {
             "group": "example.com", "scope": "Namespaced", "names": names,
-            "versions": [version("v1", false, &["address"]), version("v2", true, &["host", "port"])],
-            "conversion": {"strategy": "Webhook", "webhook": {"clientConfig": client, "conversionReviewVersions": ["v1"]}},
+            "versions": versions, "conversion": conversion,
         },
     });
     admin.post(DEFINITIONS, &definition).await.good();
@@ -308,4 +316,25 @@ async fn objects_in_an_older_version_are_stored_anew_with_their_next_write() {
     assert_eq!(revision(&again), revision(&written), "nothing is left to do");
     let older = admin.get(&format!("{OLDER}/a")).await.good().json();
     assert_eq!(older["spec"], json!({"address": "web:80"}));
+}
+
+#[tokio::test]
+async fn a_status_keeps_the_fields_that_its_version_lacks() {
+    let server = TestServer::start().await;
+    let admin = Http::admin(&server);
+    let mut versions = [
+        version("v1", false, &["address"]),
+        version("v2", true, &["host", "port"]),
+    ];
+    for version in &mut versions {
+        version["subresources"] = json!({"status": {}});
+        version["schema"]["openAPIV3Schema"]["properties"]["status"] =
+            json!({"type": "object", "properties": {"open": {"type": "boolean"}}});
+    }
+    define_versions(&admin, &versions, &json!({"strategy": "None"})).await;
+    let gate = admin.post(NEWER, &newer("a", "web")).await.good().json();
+    let (path, patch) = (format!("{OLDER}/a/status"), json!({"status": {"open": true}}));
+    admin.send(Method::PATCH, &path, MERGE, patch.to_string()).await.good();
+    let read = admin.get(&format!("{NEWER}/a")).await.good().json();
+    assert_eq!((&read["spec"], &read["status"]), (&gate["spec"], &patch["status"]));
 }
