@@ -123,6 +123,9 @@ pub trait Kind:
     /// Constant facts.
     const INFO: KindInfo;
 
+    /// Copies omitted fields from `old` whose defaults apply only to new objects. An update calls it before the defaults.
+    fn inherit(&mut self, _old: &Self) {}
+
     /// Sets defaults. Idempotent.
     fn set_defaults(&mut self) {}
 

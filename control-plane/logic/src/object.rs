@@ -57,6 +57,8 @@ pub trait Object: Any + fmt::Debug + Send + Sync {
     fn prepare_create(&mut self);
     /// Calls [`Kind::forget_identity`].
     fn forget_identity(&mut self);
+    /// Calls [`Kind::inherit`]. `old` must be of the same kind.
+    fn inherit(&mut self, old: &dyn Object);
     /// Calls [`Kind::prepare_update`]. `old` must be of the same kind.
     fn prepare_update(&mut self, old: &dyn Object);
     /// Calls [`Kind::prepare_status_update`]. `old` must be of the same kind.
@@ -215,6 +217,10 @@ impl<K: Kind> Object for K {
 
     fn forget_identity(&mut self) {
         Kind::forget_identity(self);
+    }
+
+    fn inherit(&mut self, old: &dyn Object) {
+        Kind::inherit(self, same_kind(old));
     }
 
     fn prepare_update(&mut self, old: &dyn Object) {

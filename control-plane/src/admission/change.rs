@@ -178,6 +178,7 @@ impl PreparedChange {
         place(permit.request_info(), object.info(), object.metadata_mut())?;
         check_preconditions(object.info(), object.metadata(), old.metadata())?;
         metadata::prepare_update(object.metadata_mut(), old.metadata());
+        object.inherit(old);
         object.set_defaults();
         match self.part {
             Subresource::Status => {

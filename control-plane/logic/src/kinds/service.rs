@@ -54,6 +54,15 @@ impl Kind for Service {
         name_rule: NameRule::DnsLabel,
     };
 
+    fn inherit(&mut self, old: &Self) {
+        if let (Some(spec), Some(old)) = (&mut self.spec, &old.spec)
+            && spec.r#type != EXTERNAL_NAME
+            && spec.ip_family_policy.is_none()
+        {
+            spec.ip_family_policy.clone_from(&old.ip_family_policy);
+        }
+    }
+
     fn set_defaults(&mut self) {
         let status = self.status.get_or_insert_default();
         let balancer = status.load_balancer.get_or_insert_default();

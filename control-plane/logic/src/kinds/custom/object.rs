@@ -346,6 +346,8 @@ impl Object for CustomObject {
 
     fn forget_identity(&mut self) {}
 
+    fn inherit(&mut self, _old: &dyn Object) {}
+
     fn prepare_update(&mut self, old: &dyn Object) {
         let Some(old) = old.as_any().downcast_ref::<Self>() else {
             return;

@@ -104,6 +104,12 @@ fn families(spec: &ServiceSpec, errors: &mut FieldErrors) {
     if let Some(policy) = &spec.ip_family_policy {
         errors.field("ipFamilyPolicy", |errors| {
             one_of(policy, &["PreferDualStack", "RequireDualStack", "SingleStack"], errors);
+            if policy == "SingleStack" && (spec.ip_families.len() > 1 || spec.cluster_ips.len() > 1) {
+                errors.invalid(
+                    policy,
+                    "must be 'RequireDualStack' or 'PreferDualStack' for two IP families or cluster IPs",
+                );
+            }
         });
     }
 }

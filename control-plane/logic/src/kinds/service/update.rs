@@ -59,16 +59,21 @@ fn keep_given_out(new: &mut ServiceSpec, old: &ServiceSpec) {
 
 /// Lets the families follow addresses that stay. If the service is to have a single family now, the second address is released.
 fn keep_families(new: &mut ServiceSpec, old: &ServiceSpec) {
-    if !has_cluster_ip(old) || !has_cluster_ip(new) || new.cluster_ips != old.cluster_ips {
+    if !has_cluster_ip(old) || !has_cluster_ip(new) {
         return;
     }
-    if new.ip_families == ["IPv4"] {
+    let has_same_addresses = new.cluster_ips == old.cluster_ips;
+    if has_same_addresses && new.ip_families == ["IPv4"] {
         // The default, if the client omitted them.
         new.ip_families.clone_from(&old.ip_families);
     }
-    if new.ip_family_policy.as_deref() == Some("SingleStack") && new.ip_families == old.ip_families {
-        new.ip_families.truncate(1);
-        new.cluster_ips.truncate(1);
+    if new.ip_family_policy.as_deref() == Some("SingleStack") {
+        if new.ip_families == old.ip_families {
+            new.ip_families.truncate(1);
+        }
+        if has_same_addresses {
+            new.cluster_ips.truncate(1);
+        }
     }
 }
 

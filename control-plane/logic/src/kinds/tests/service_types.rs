@@ -19,6 +19,7 @@ fn patched(old: &dyn Object, patch: &Value) -> (Value, String) {
     let mut json = json_of(old);
     json_patch::merge(&mut json, &json!({ "spec": patch }));
     let mut new = object(&json);
+    new.inherit(old);
     new.set_defaults();
     new.prepare_update(old);
     let mut errors = FieldErrors::default();
@@ -136,4 +137,21 @@ fn a_load_balancer_can_release_its_node_ports() {
     let patch = json!({"allocateLoadBalancerNodePorts": false, "ports": [{"name": "http", "port": 80}]});
     let (spec, errors) = patched(&*old, &patch);
     assert_eq!((errors.as_str(), &spec["ports"][0]["nodePort"]), ("", &Value::Null));
+}
+
+#[test]
+fn only_the_policy_changes_the_number_of_families() {
+    let (both, first) = (json!(["10.0.0.1", "fd00::1"]), json!(["10.0.0.1"]));
+    let dual = service(&json!({"clusterIP": "10.0.0.1", "clusterIPs": both,
+        "ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "PreferDualStack"}));
+    let omitted = json!({"clusterIP": null, "clusterIPs": null, "ipFamilies": null, "ipFamilyPolicy": null});
+    assert_eq!(patched(&*dual, &omitted), patched(&*dual, &json!({})));
+    let (spec, errors) = patched(&*dual, &json!({"ipFamilyPolicy": "SingleStack", "clusterIPs": first}));
+    assert_eq!((errors.as_str(), &spec["ipFamilies"]), ("", &json!(["IPv4"])));
+
+    let single = service(&json!({"clusterIP": "10.0.0.1"}));
+    for patch in [json!({"ipFamilies": ["IPv4", "IPv6"]}), json!({"clusterIPs": both})] {
+        let (_, errors) = patched(&*single, &patch);
+        assert!(errors.starts_with("spec.ipFamilyPolicy: Invalid value"), "{errors}");
+    }
 }
