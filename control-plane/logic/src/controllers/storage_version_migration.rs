@@ -5,11 +5,14 @@
 
 use std::collections::BTreeSet;
 
-use trireme_proto::api::storagemigration::v1beta1::StorageVersionMigration;
+use trireme_proto::api::{
+    apiextensions::v1::CustomResourceDefinition, storagemigration::v1beta1::StorageVersionMigration,
+};
 
 use crate::{
     controller::{Context, Controller, Outcome, Refusal, Write},
     facts::{conditions, owners},
+    kind::KindInfo,
     kinds::storage_version_migration::{FAILED, RUNNING, SUCCEEDED, full_name, has, resource_of},
     object::ObjectKey,
     world::{Change, World},
@@ -23,9 +26,17 @@ impl Controller for StorageVersionMigrator {
         "storage-version-migrator-controller"
     }
 
-    fn keys_for(&self, change: &Change, _world: &World, keys: &mut BTreeSet<ObjectKey>) {
+    fn keys_for(&self, change: &Change, world: &World, keys: &mut BTreeSet<ObjectKey>) {
         if change.of::<StorageVersionMigration>().is_some() {
             keys.insert(change.key.clone());
+        }
+        if change.of::<CustomResourceDefinition>().is_some() {
+            let migrations = world.list::<StorageVersionMigration>("");
+            keys.extend(
+                migrations
+                    .filter(|migration| has(migration, RUNNING))
+                    .map(owners::key_of),
+            );
         }
     }
 
@@ -50,8 +61,11 @@ impl Controller for StorageVersionMigrator {
         };
         if has(migration, RUNNING) {
             // If the first write fails, the second one is not executed, and both are repeated.
-            outcome.writes.push(Write::Migrate(ops.stored().info()));
-            outcome.writes.push(ended(migration, Ok(()), context));
+            let info = ops.stored().info();
+            outcome.writes.push(Write::Migrate(info));
+            // A change of the definition causes another pass, which reports the success.
+            let next = without_former_versions(world, info).unwrap_or_else(|| ended(migration, Ok(()), context));
+            outcome.writes.push(next);
         } else {
             outcome.writes.push(begun(migration, world.revision(), context));
         }
@@ -72,6 +86,19 @@ fn unfinished<'a>(world: &'a World, key: &ObjectKey) -> Option<&'a StorageVersio
     let migration = world.get::<StorageVersionMigration>(key)?;
     let is_finished = has(migration, SUCCEEDED) || has(migration, FAILED);
     (!is_finished && !owners::is_terminating(migration)).then_some(migration)
+}
+
+/// Leaves only the version of `info` in its definition's `storedVersions`; `None` if there is no other. The write fails if the
+/// definition has changed during the migration.
+fn without_former_versions(world: &World, info: &KindInfo) -> Option<Write> {
+    let key = ObjectKey::new("", format!("{}.{}", info.plural, info.group));
+    let mut definition = world.get::<CustomResourceDefinition>(&key)?.clone();
+    let stored = &mut definition.status.as_mut()?.stored_versions;
+    if !info.is_custom() || *stored == [info.version] {
+        return None;
+    }
+    *stored = vec![info.version.to_owned()];
+    Some(Write::UpdateStatus(Box::new(definition)))
 }
 
 fn begun(migration: &StorageVersionMigration, revision: i64, context: &Context) -> Write {
@@ -104,11 +131,18 @@ mod tests {
     use trireme_proto::api::{meta::v1::GroupResource, storagemigration::v1beta1::StorageVersionMigrationSpec};
 
     use super::*;
-    use crate::testing::{harness::Harness, mk_meta};
+    use crate::testing::{custom_definition, harness::Harness, mk_meta};
 
     /// Conditions of the migration of a resource, such as `Running=False MigrationCompleted`.
     fn conditions_of(group: &str, resource: &str) -> Vec<String> {
-        let mut harness = Harness::with(vec![Box::new(StorageVersionMigrator)], 1);
+        migrate(
+            &mut Harness::with(vec![Box::new(StorageVersionMigrator)], 1),
+            group,
+            resource,
+        )
+    }
+
+    fn migrate(harness: &mut Harness, group: &str, resource: &str) -> Vec<String> {
         harness.create(StorageVersionMigration {
             metadata: Some(mk_meta("", "all")),
             spec: Some(StorageVersionMigrationSpec {
@@ -144,5 +178,17 @@ mod tests {
                 "{resource}"
             );
         }
+    }
+
+    #[test]
+    fn a_definition_forgets_its_former_versions() {
+        let mut harness = Harness::with(vec![Box::new(StorageVersionMigrator)], 1);
+        let changes = serde_json::json!({"status": {"storedVersions": ["v1beta1", "v1"]}});
+        harness.put(Box::new(custom_definition("widgets.example.com", "Widget", &changes)));
+        harness.settle();
+        let found = migrate(&mut harness, "example.com", "widgets");
+        assert_eq!(found[1], "Succeeded=True StorageVersionMigrationSucceeded");
+        let definition: &CustomResourceDefinition = harness.get("", "widgets.example.com");
+        assert_eq!(definition.status.as_ref().expect("a status").stored_versions, ["v1"]);
     }
 }
