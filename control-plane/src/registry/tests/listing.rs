@@ -179,6 +179,7 @@ async fn selectors_select() {
         ("parity in (odd)", "metadata.name!=web-05", vec!["web-01", "web-03"]),
         ("", "metadata.name=web-02", vec!["web-02"]),
         ("", "spec.nodeName=n1", vec!["web-03"]),
+        ("", "spec.host=n1", vec!["web-03"]),
         (
             "",
             "spec.nodeName=,metadata.name!=web-00",

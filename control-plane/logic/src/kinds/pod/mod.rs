@@ -63,6 +63,8 @@ impl Kind for Pod {
         ],
         selectable_fields: &[
             "spec.nodeName",
+            // Former name of `spec.nodeName`.
+            "spec.host",
             "spec.restartPolicy",
             "spec.schedulerName",
             "spec.serviceAccountName",
@@ -172,7 +174,7 @@ impl Kind for Pod {
         let spec = |field: fn(&PodSpec) -> String| Some(self.spec.as_ref().map(field).unwrap_or_default());
         let status = |field: fn(&PodStatus) -> String| Some(self.status.as_ref().map(field).unwrap_or_default());
         match path {
-            "spec.nodeName" => spec(|spec| spec.node_name.clone()),
+            "spec.nodeName" | "spec.host" => spec(|spec| spec.node_name.clone()),
             "spec.restartPolicy" => spec(|spec| spec.restart_policy.clone()),
             "spec.schedulerName" => spec(|spec| spec.scheduler_name.clone()),
             "spec.serviceAccountName" => spec(|spec| spec.service_account_name.clone()),

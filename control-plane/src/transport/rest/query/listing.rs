@@ -121,7 +121,8 @@ impl ListOptions {
 
 fn limit_of(query: &Query) -> Result<usize, ApiError> {
     let limit = query.number::<i64>("limit")?.unwrap_or(0);
-    usize::try_from(limit).map_err(|_| ApiError::bad_request("the limit must not be negative"))
+    // Kubernetes takes a negative limit as none.
+    Ok(usize::try_from(limit).unwrap_or(0))
 }
 
 impl WatchOptions {
@@ -201,6 +202,7 @@ mod tests {
             ("resourceVersion=0", ReadFrom::Anything),
             ("resourceVersion=0&limit=5", ReadFrom::Anything),
             ("resourceVersion=7", ReadFrom::NotOlderThan(7)),
+            ("resourceVersion=7&limit=-1", ReadFrom::NotOlderThan(7)),
             ("resourceVersion=7&limit=5", ReadFrom::Exactly(7)),
             (
                 "resourceVersion=7&limit=5&resourceVersionMatch=NotOlderThan",
@@ -242,7 +244,6 @@ mod tests {
                 "specifying resource version is not allowed when using continue",
             ),
             ("resourceVersion=abc", 400, "Invalid value: \"abc\""),
-            ("limit=-1", 400, "must not be negative"),
             ("limit=x", 400, "no number"),
         ] {
             let error = list(text).expect_err(text);
