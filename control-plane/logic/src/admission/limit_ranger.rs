@@ -17,7 +17,7 @@ use crate::{
         persistent_volume_claim::requested_size,
         pod::{
             qos_class,
-            resources::{PodTotals, pod_totals},
+            resources::{PodTotals, totals_without_overhead},
         },
     },
     limits::LIMIT_RANGE_CHECKS,
@@ -84,7 +84,7 @@ fn requests_same(object: &dyn Object, old: &dyn Object) -> bool {
     }
     if let (Some(new), Some(old)) = (object.downcast_ref::<Pod>(), old.downcast_ref::<Pod>()) {
         // A container can grow while the totals stay the same.
-        let amounts_of = |pod: &Pod| (pod_totals(pod), pod.spec.as_ref().map(container_amounts));
+        let amounts_of = |pod: &Pod| (totals_without_overhead(pod), pod.spec.as_ref().map(container_amounts));
         return amounts_of(new) == amounts_of(old);
     }
     true
@@ -168,7 +168,7 @@ fn complaints(object: &dyn Object, limit_ranges: &[Arc<LimitRange>]) -> Vec<(Str
     }
     // Each is computed at most once, and only if a range needs it.
     let (totals, containers) = (
-        LazyCell::new(|| pod_totals(pod)),
+        LazyCell::new(|| totals_without_overhead(pod)),
         LazyCell::new(|| container_amounts(spec)),
     );
     for item in items(limit_ranges) {

@@ -431,6 +431,19 @@ fn scopes_of_a_quota_are_limited() {
 }
 
 #[test]
+fn limit_ranges_ignore_the_overhead() {
+    let container = json!({"name": "main", "resources": {"limits": {"cpu": "1"}}});
+    let pod: Pod = from_json(json!({"spec": {"containers": [container], "overhead": {"cpu": "100m"}}}));
+    let mut errors = FieldErrors::default();
+    super::check_limit_ranges(
+        &pod,
+        &limit_range(json!([{"type": "Pod", "max": {"cpu": "1"}}])),
+        &mut errors,
+    );
+    assert!(errors.is_empty(), "{errors:?}");
+}
+
+#[test]
 fn limit_ranges_bound() {
     for (resources, limits, message) in [
         (

@@ -30,6 +30,11 @@ type List = fn(&ResourceRequirements) -> &BTreeMap<String, Quantity>;
 
 /// Computes the totals that a pod asks for.
 pub fn pod_totals(pod: &Pod) -> PodTotals {
+    with_overhead(pod, totals_without_overhead(pod))
+}
+
+/// Computes the totals that a LimitRange bounds.
+pub(crate) fn totals_without_overhead(pod: &Pod) -> PodTotals {
     totals(pod, |_, asked, list| amounts_of(asked, list))
 }
 
@@ -43,14 +48,15 @@ pub fn charged_totals(pod: &Pod) -> PodTotals {
     let reported: BTreeMap<&str, &ResourceRequirements> = statuses
         .filter_map(|status| Some((status.name.as_str(), status.resources.as_ref()?)))
         .collect();
-    totals(pod, |container, asked, list| {
+    let own = totals(pod, |container, asked, list| {
         let has = container.map_or(status.resources.as_ref(), |name| reported.get(name).copied());
         let mut charged = amounts_of(has, list);
         if has.is_none() || !is_infeasible {
             raise(&mut charged, amounts_of(asked, list));
         }
         charged
-    })
+    });
+    with_overhead(pod, own)
 }
 
 /// `of` gets the name of a container, or `None` for the pod as a whole, and its requirements in the spec.
@@ -69,11 +75,14 @@ fn totals(pod: &Pod, of: impl Fn(Option<&str>, Option<&ResourceRequirements>, Li
         }
         sum
     };
-    let mut totals = PodTotals {
+    PodTotals {
         requests: sum(|resources| &resources.requests),
         limits: sum(|resources| &resources.limits),
-    };
-    for (name, quantity) in &spec.overhead {
+    }
+}
+
+fn with_overhead(pod: &Pod, mut totals: PodTotals) -> PodTotals {
+    for (name, quantity) in &pods::spec(pod).overhead {
         *totals.requests.entry(name.clone()).or_default() += amount(quantity);
         // Overhead does not add a limit for a resource that has none.
         if let Some(limit) = totals.limits.get_mut(name) {
