@@ -152,9 +152,19 @@ impl RequestNotes {
     pub(crate) fn set_sent(&self, make: impl FnOnce() -> Option<Value>) {
         if self.wants(AuditLevel::Request)
             && let Some(value) = make()
+            && !self.is_of_other_kind(&value)
         {
             let _ = self.sent.set(value);
         }
+    }
+
+    /// Returns true if a sent object names a kind that the request does not take. It can be a Secret, or a list with some.
+    fn is_of_other_kind(&self, sent: &Value) -> bool {
+        let (Some(request), Some(kind)) = (self.request.get(), sent["kind"].as_str()) else {
+            return false;
+        };
+        // A scale, a binding and an eviction have the name of their subresource.
+        !kind.is_empty() && kind != request.kind().kind && !kind.eq_ignore_ascii_case(request.subresource().as_str())
     }
 
     /// Notes the returned object, if the policy wants it.
@@ -334,6 +344,8 @@ mod tests {
             };
             let request = RequestInfo::of(Verb::Create, &request, &Catalogue::default()).expect("a request");
             notes.set_decision(&Arc::new(request), None.into());
+            notes.set_sent(|| Some(json!({"kind": "Secret"})));
+            assert_eq!(notes.objects(), [None, None], "{level} {resource}");
             notes.set_sent(|| Some(json!({})));
             notes.set_returned(|| Some(json!({})));
             assert_eq!(
