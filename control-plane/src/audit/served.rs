@@ -13,7 +13,7 @@ use trireme_logic::rbac::Access;
 use trireme_proto::api::authentication::v1::UserInfo;
 
 use crate::{
-    auth::RequestNotes,
+    auth::{RequestNotes, Subresource},
     limits::{AUDIT_OBJECT_MAX_BYTES, AUDIT_TEXT_MAX_BYTES},
 };
 
@@ -80,6 +80,16 @@ impl Served<'_> {
         }
     }
 
+    /// Returns the URI for the record. That of an accepted `exec` stays whole, because padding would hide its command.
+    fn request_uri(&self) -> Cow<'_, str> {
+        let uri = self.uri.path_and_query().map_or("/", |path| path.as_str());
+        let part = self.notes.request().map(|request| request.subresource());
+        if part == Some(Subresource::Exec) && self.code < 300 {
+            return without_credentials(uri);
+        }
+        recorded_uri(uri).into()
+    }
+
     /// Appends the record as a line of JSON.
     pub(super) fn write_line(&self, rule: &AuditRule, lines: &mut Vec<u8>) {
         let notes = self.notes;
@@ -119,7 +129,7 @@ impl Served<'_> {
             texts.insert("authorization.k8s.io/decision", word);
             texts.insert("authorization.k8s.io/reason", &decision.reason);
         }
-        let uri = recorded_uri(self.uri.path_and_query().map_or("/", |path| path.as_str()));
+        let uri = self.request_uri();
         let user_agent = self.user_agent.and_then(|agent| agent.to_str().ok());
         // Errors of decoding, validation and admission can quote the object. They come after the permission check.
         let was_refused = decision

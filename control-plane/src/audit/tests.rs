@@ -1,12 +1,25 @@
 //! Tests of the log with real files.
 
 use http::{HeaderValue, Method, Uri};
-use trireme_logic::audit::AuditStage;
+use trireme_logic::{audit::AuditStage, kinds::Catalogue};
+use trireme_proto::v1::ResourceRef;
 
 use super::*;
-use crate::{auth::RequestNotes, limits::AUDIT_TEXT_MAX_BYTES};
+use crate::{
+    auth::{RequestInfo, RequestNotes, Verb},
+    limits::AUDIT_TEXT_MAX_BYTES,
+};
 
 fn record(log: &AuditLog, path: &str, code: u16) {
+    record_with(
+        log,
+        path,
+        code,
+        &RequestNotes::new(HeaderValue::from_static("id"), None),
+    );
+}
+
+fn record_with(log: &AuditLog, path: &str, code: u16, notes: &RequestNotes) {
     let now = log.environment.timestamp();
     log.record(&Served {
         stage: AuditStage::ResponseComplete,
@@ -14,7 +27,7 @@ fn record(log: &AuditLog, path: &str, code: u16) {
         uri: &path.parse::<Uri>().expect("a path"),
         user_agent: None,
         source: [127, 0, 0, 1].into(),
-        notes: &RequestNotes::new(HeaderValue::from_static("id"), None),
+        notes,
         received: now,
         now,
         code,
@@ -128,4 +141,25 @@ async fn strangers_cannot_push_other_records_out() {
     assert!(allowance.take(AUDIT_STRANGERS_BURST_BYTES, 10));
     assert!(!allowance.take(1, 9) && !allowance.take(1, 10));
     assert!(allowance.take(AUDIT_STRANGERS_BYTES_PER_SECOND, 11) && !allowance.take(1, 11));
+}
+
+#[tokio::test]
+async fn padding_does_not_hide_a_command() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let log = log(directory.path());
+    let exec = ResourceRef {
+        resource: "pods".to_owned(),
+        namespace: "shop".to_owned(),
+        name: "web".to_owned(),
+        subresource: "exec".to_owned(),
+        ..ResourceRef::default()
+    };
+    let request = RequestInfo::of(Verb::Create, &exec, &Catalogue::default()).expect("a request");
+    let notes = RequestNotes::new(HeaderValue::from_static("id"), None);
+    notes.set_request(&Arc::new(request));
+    let path = format!("/exec?{}&command=rm", "x".repeat(AUDIT_TEXT_MAX_BYTES));
+    for (code, is_whole) in [(101, true), (403, false)] {
+        record_with(&log, &path, code, &notes);
+        assert_eq!(paths(&log, AuditFilter::default(), 1).await.0[0] == path, is_whole);
+    }
 }
