@@ -10,7 +10,7 @@ use trireme_proto::api::authentication::v1::UserInfo;
 use trireme_store::flow_control::Flow;
 
 use super::{
-    Authorizer, Credentials, Peer, RequestNotes,
+    Authorizer, Credentials, NodeName, Peer, RequestNotes,
     authorizer::{Permissions, node_of, user},
     impersonation::Constraint,
 };
@@ -240,10 +240,15 @@ impl Identity {
 
     /// Returns the reason why the caller may make a request, or `None` if it may not.
     pub(crate) fn explain_request(&self, access: Access<'_>) -> Result<Option<String>, TooCostly> {
-        if !self.passes_constraint(access)? {
+        if self.is_node_without_name() || !self.passes_constraint(access)? {
             return Ok(None);
         }
         self.authorizer().explain(&self.user, access)
+    }
+
+    /// Returns true for an agent whose node is missing or belongs to another installation. Roles grant it no resources.
+    pub(super) fn is_node_without_name(&self) -> bool {
+        self.role == Role::Node && self.authorizer().node_name(&self.name, self.installation()) != NodeName::Own
     }
 
     /// Returns false if an impersonator may not make this request in the user's name.

@@ -211,7 +211,7 @@ fn first_refused(caller: &Identity, wanted: &Wanted, mode: Option<Mode>) -> Resu
         })
     });
     for access in [user].into_iter().chain(groups).chain(uid).chain(attributes) {
-        if !caller.try_may(access)? {
+        if caller.is_node_without_name() || !caller.try_may(access)? {
             return Ok(Some(forbidden_to(caller.user(), access)));
         }
     }

@@ -681,6 +681,27 @@ async fn the_certificate_of_a_replaced_node_opens_nothing() {
 }
 
 #[tokio::test]
+async fn roles_grant_a_stolen_node_no_reviews_and_no_impersonation() {
+    let server = cluster().await;
+    let stolen = register_n7(&server, "first").await;
+    let admin = Caller::certified(Profile::admin());
+    let binding = json!({"metadata": {"name": "nodes"}, "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"kind": "Group", "name": "system:nodes"}]});
+    let bind = "POST /apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
+    assert_eq!(admin.ask(&server, bind, &binding).await.0, 201);
+    let review = "POST /apis/authentication.k8s.io/v1/tokenreviews";
+    let as_ann = "GET /api/v1/namespaces/shop/pods Impersonate-User: ann";
+    let body = json!({"spec": {"token": "guessed"}});
+    assert_eq!(stolen.ask(&server, review, &body).await.0, 201);
+    assert_eq!(stolen.ask(&server, as_ann, &body).await.0, 200);
+    let ban = json!({"metadata": {"annotations": {INSTALLATION: "stolen"}}});
+    assert_eq!(admin.ask(&server, "PATCH /api/v1/nodes/n7", &ban).await.0, 200);
+    let noticed = async { while stolen.ask(&server, review, &body).await.0 != 403 {} };
+    tokio::time::timeout(PATIENCE, noticed).await.expect("it is noticed");
+    assert_eq!(stolen.ask(&server, as_ann, &body).await.0, 403);
+}
+
+#[tokio::test]
 async fn the_watches_of_a_stolen_node_end_before_the_next_periodic_check() {
     let server = cluster().await;
     create_pod_on_n7(&server).await;
