@@ -185,14 +185,15 @@ pub fn decode_scale(
     encoding: Encoding,
     validation: Validation,
 ) -> Result<(Scale, Vec<String>), ApiError> {
-    let scale = decode_message("Scale", body.clone(), encoding)?;
     if encoding == Encoding::Protobuf {
-        return Ok((scale, Vec::new()));
+        return Ok((decode_message("Scale", body.clone(), encoding)?, Vec::new()));
     }
+    check_size(body.len(), limits::OPTIONS_MAX_BYTES)?;
+    check_extent(body)?;
     let decoded = trireme_proto::json::decode::<Scale>(body).map_err(|error| no_message("Scale", &error))?;
     let unknown = decoded.unknown_fields.iter().take(limits::WARNINGS_MAX);
     let warnings = validation.judge(unknown.map(|path| remark_of_unknown(path)).collect());
-    Ok((scale, warnings.map_err(|error| no_message("Scale", &error))?))
+    Ok((decoded.value, warnings.map_err(|error| no_message("Scale", &error))?))
 }
 
 /// Decodes the body of a create of the binding subresource.
