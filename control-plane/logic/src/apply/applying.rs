@@ -15,7 +15,7 @@ use super::{
     extract::{InvalidConfig, check_config, fields_of},
     managers::{InvalidEntry, Managed, Managers, Operation},
     merge::merge,
-    remove::{remove, with_fields_above},
+    remove::{remove, restore_empty_maps, with_fields_above},
     update::Change,
 };
 use crate::fields::{
@@ -262,6 +262,8 @@ impl Applying<'_> {
 
         let unowned = all.difference(&left_without(&last).union(&owned));
         let removed = all.difference(&left_without(&unowned)).intersection(&last);
-        remove(of_type, merged, &removed)
+        let mut pruned = remove(of_type, merged, &removed);
+        restore_empty_maps(of_type, &mut pruned, self.config.json);
+        pruned
     }
 }

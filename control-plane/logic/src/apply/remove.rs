@@ -1,5 +1,7 @@
 //! Removes fields from an object.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value};
 
 use crate::fields::{
@@ -50,6 +52,33 @@ fn remove_below(of_type: Type, value: &Value, unwanted: Option<&Node>) -> Option
         None => Some(value.clone()),
         Some(node) if node.member => None,
         Some(node) => Some(remove(of_type, value, &node.children)),
+    }
+}
+
+/// Restores the maps that [`remove`] has made null, where the configuration asks for an empty one.
+pub(super) fn restore_empty_maps(of_type: Type, value: &mut Value, config: &Map<String, Value>) {
+    if value.is_null() && config.is_empty() {
+        *value = Value::Object(Map::new());
+    }
+    for (name, wanted) in config {
+        let field_type = of_type.child(name).1;
+        match (field_type, value.get_mut(name), wanted) {
+            (Type::Struct(_) | Type::Map(_), Some(field), Value::Object(wanted)) => {
+                restore_empty_maps(field_type, field, wanted);
+            }
+            (Type::Keyed { .. }, Some(Value::Array(items)), Value::Array(wanted)) => {
+                let by_name: BTreeMap<_, _> = wanted
+                    .iter()
+                    .filter_map(|item| Some((field_type.name_item(item).ok()?, item.as_object()?)))
+                    .collect();
+                for item in items {
+                    if let Some(wanted) = field_type.name_item(item).ok().and_then(|name| by_name.get(&name)) {
+                        restore_empty_maps(field_type.item(), item, wanted);
+                    }
+                }
+            }
+            _ => {}
+        }
     }
 }
 

@@ -396,3 +396,25 @@ fn a_pull_secret_needs_no_name() {
     server.apply("me", config.clone()).apply("other", config);
     assert_eq!(server.managers.len(), 2);
 }
+
+#[test]
+fn an_empty_map_replaces_a_filled_one() {
+    let definition = crate::testing::custom_definition("widgets.example.com", "Widget", &json!({}));
+    let mut pods = Server::new("", "Pod");
+    let mut widgets = Server {
+        ops: kinds::custom::requested(&definition).stored(),
+        api_version: "example.com/v1".to_owned(),
+        ..pods.clone()
+    };
+    for (sent, expected) in [(json!({}), json!({"size": 1})), (Value::Null, Value::Null)] {
+        widgets.apply("ann", json!({"spec": {"color": "red", "size": 2}}));
+        assert_eq!(widgets.apply("ann", json!({"spec": sent})).value("/spec"), expected);
+    }
+    for context in [json!({"runAsUser": 1}), json!({})] {
+        pods.apply(
+            "ann",
+            json!({"spec": {"containers": [{"name": "main", "securityContext": context}]}}),
+        );
+        assert_eq!(pods.value("/spec/containers/0/securityContext"), context);
+    }
+}
