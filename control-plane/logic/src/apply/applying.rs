@@ -15,6 +15,7 @@ use super::{
     extract::{InvalidConfig, check_config, fields_of},
     managers::{InvalidEntry, Managed, Managers, Operation},
     merge::merge,
+    part::Part,
     remove::{remove, restore_empty_maps, with_fields_above},
     update::Change,
 };
@@ -86,6 +87,11 @@ pub fn apply(
         && managers.entries.is_empty()
     {
         own_all(change, live, &mut managers)?;
+        if change.part == Part::Status {
+            // A later apply would remove a spec without an owner together with its own last field there.
+            let part = Part::Object { status_apart: true };
+            own_all(&Change { part, ..*change }, live, &mut managers)?;
+        }
     }
     let empty = Value::Object(Map::new());
     let applying = Applying {

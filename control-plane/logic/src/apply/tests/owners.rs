@@ -287,3 +287,18 @@ fn the_last_applied_label_does_not_take_those_of_loops() {
     server.apply("me", json!({"data": {"a": "1"}}));
     assert_eq!(server.value("/metadata/labels"), json!({"zone": "a"}));
 }
+
+#[test]
+fn a_first_apply_to_the_status_gives_the_spec_an_owner() {
+    let spec = json!({"taints": [{"key": "gpu", "effect": "NoSchedule"}]});
+    let mut server = Server::new("", "Node");
+    server.create("agent", json!({"spec": spec})).managers.clear();
+    let status = json!({"status": {"conditions": [{"type": "Checked", "status": "True"}]}});
+    server
+        .apply_part(Part::Status, "checker", false, status)
+        .expect("applied");
+    server
+        .apply("drainer", json!({"spec": {"unschedulable": true}}))
+        .apply("drainer", json!({}));
+    assert_eq!(server.value("/spec"), spec);
+}
