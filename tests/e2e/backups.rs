@@ -182,6 +182,82 @@ async fn restore_between_two_writes(cluster: &Cluster, server: &str) -> Result<(
 }
 
 #[tokio::test]
+async fn stolen_keys_open_no_backup_after_their_replacement() -> Result<()> {
+    let cluster = Cluster::start(servers_only(3)).await?;
+    cluster.with_logs(replace_stolen_keys(&cluster).await)
+}
+
+async fn replace_stolen_keys(cluster: &Cluster) -> Result<()> {
+    write_secret(cluster, "old", "b2xk").await?;
+    cluster
+        .ok(&["cluster", "backup", "schedule", "--log-every", "1s", "--every", "31d"])
+        .await?;
+    let (key, leader) = (recovery_key(cluster).await?, cluster.leader().await?);
+    let (stolen_key, stolen_pki) = (format!("{key}.stolen"), format!("{key}.pki"));
+    std::fs::copy(&key, &stolen_key)?;
+    std::fs::create_dir(&stolen_pki)?;
+    for file in std::fs::read_dir(cluster.server_dir(&leader.name).join("pki"))? {
+        let file = file?;
+        std::fs::copy(file.path(), Path::new(&stolen_pki).join(file.file_name()))?;
+    }
+
+    let rotate = ["cluster", "rotate-keys", "--new-recovery-key", key.as_str()];
+    cluster.signal(&leader, Signal::SIGKILL)?;
+    cluster.leader_other_than(leader.id).await?;
+    let refused = cluster.run(&rotate).await?;
+    ensure!(
+        refused.code != 0 && refused.stderr.contains(&leader.name),
+        "{refused:?}"
+    );
+    cluster.up().await?;
+    let server = cluster.client()?.take_backup(|_| {}).await?.server;
+    poll_until("all servers to take the key", PATIENCE, || async {
+        cluster.ok(&rotate).await.map(Some)
+    })
+    .await?;
+    write_secret(cluster, "new", "b25l").await?;
+
+    let opens_only_with_the_new_key = async |source: &str| {
+        let target = cluster.data_dir().join("restored");
+        let data_dir = target.display().to_string();
+        let restore = [
+            "cluster",
+            "restore",
+            source,
+            "--data-dir",
+            &data_dir,
+            "--name",
+            "first",
+            "--new-authority",
+        ];
+        for stolen in [["--recovery-key", &stolen_key], ["--pki-dir", &stolen_pki]] {
+            let refused = cluster.run(&[&restore[..], &stolen].concat()).await?;
+            ensure!(refused.code != 0 && refused.stderr.contains(" key"), "{refused:?}");
+        }
+        cluster.ok(&[&restore[..], &["--recovery-key", &key]].concat()).await?;
+        let secrets = get_from_restored(cluster, &target, &["secrets", "new", "old"]).await?;
+        let values = ["/items/0/data/a", "/items/1/data/a"].map(|pointer| text(&secrets, pointer));
+        ensure!(values == ["b25l", "b2xk"], "{secrets:#}");
+        Ok(std::fs::remove_dir_all(&target)?)
+    };
+    // The backup has the old key, and the end of its log has the new one.
+    opens_only_with_the_new_key(&log_beyond(cluster, &server, now_ms()).await?.location).await?;
+
+    // A restarted server finds the key in its files.
+    let leader = cluster.leader().await?;
+    cluster.signal(&leader, Signal::SIGKILL)?;
+    cluster.leader_other_than(leader.id).await?;
+    cluster.up().await?;
+    let taken = cluster.client_of(&leader)?.take_backup(|_| {}).await?;
+    opens_only_with_the_new_key(&format!(
+        "{}/{}",
+        taken.directory,
+        taken.backup.unwrap_or_default().name
+    ))
+    .await
+}
+
+#[tokio::test]
 async fn objects_come_back_from_a_backup() -> Result<()> {
     let cluster = Cluster::start(servers_only(1)).await?;
     cluster.with_logs(bring_back(&cluster).await)

@@ -113,8 +113,8 @@ enum Verb {
     },
     /// Replace the certificate authority without an outage
     RotateCa(authority::RotateCaArgs),
-    /// Encrypt all Secrets with a new key
-    RotateKeys,
+    /// Encrypt all Secrets with a new key; optionally replace the keys of backups
+    RotateKeys(keys::RotateKeysArgs),
     /// Fetch the key that opens backups
     RecoveryKey(keys::RecoveryKeyArgs),
     /// Show and change the settings that all servers share
@@ -158,7 +158,7 @@ pub(crate) async fn run(args: ClusterArgs, session: &Session) -> Result<()> {
         Verb::Kubeconfig(args) => return args.run(session).await,
         Verb::Certs { output } => return keys::certificates(&output, session).await,
         Verb::RotateCa(args) => return authority::rotate(args, session).await,
-        Verb::RotateKeys => return keys::rotate(session).await,
+        Verb::RotateKeys(args) => return keys::rotate(args, session).await,
         Verb::Upgrade(args) => return upgrade::run(args, session).await,
         Verb::Finalize => return upgrade::finalize(session).await,
         Verb::RecoveryKey(args) => return keys::recovery_key(args, session).await,
@@ -228,7 +228,7 @@ pub(crate) async fn run(args: ClusterArgs, session: &Session) -> Result<()> {
         | Verb::Kubeconfig(_)
         | Verb::Certs { .. }
         | Verb::RotateCa(_)
-        | Verb::RotateKeys
+        | Verb::RotateKeys(_)
         | Verb::Upgrade(_)
         | Verb::Finalize
         | Verb::RecoveryKey(_)

@@ -54,6 +54,8 @@ const METHODS: &[(&str, &[Role])] = &[
     ("trireme.v1.Keys/ListEncryptionKeys", ADMINS),
     // With this key, a backup shows all Secrets.
     ("trireme.v1.Keys/GetRecoveryKey", ADMINS),
+    ("trireme.v1.Keys/RotateClusterKey", ADMINS),
+    ("trireme.v1.Keys/AddClusterKey", SERVERS),
     ("trireme.v1.Keys/ListCertificates", ADMINS),
     ("trireme.v1.Keys/RotateAuthority", ADMINS),
     // An upgrade runs the caller's program on every machine.
@@ -206,6 +208,7 @@ mod tests {
             ("/trireme.v1.Upgrades/BeginUpgrade", [true, false, false, false]),
             ("/trireme.v1.Upgrades/FinalizeUpgrade", [true, false, false, false]),
             ("/trireme.v1.Upgrades/PrepareProgram", [false, true, false, false]),
+            ("/trireme.v1.Keys/AddClusterKey", [false, true, false, false]),
             ("/trireme.v1.Upgrades/FetchProgram", [false, true, true, false]),
             ("/trireme.v1.Drills/StartDrill", [true, false, false, false]),
             ("/trireme.v1.Resources/Get", [true, true, true, false]),

@@ -82,7 +82,7 @@ impl BackupKeeper {
     ) -> Arc<Self> {
         let directory = data_dir.join(BACKUPS_DIR);
         Arc::new(Self {
-            records: BackupRecords::new(store.clone(), recovery.cluster_key().clone(), environment.clone()),
+            records: BackupRecords::new(store.clone(), recovery.cluster_keys().clone(), environment.clone()),
             store,
             recovery,
             environment,

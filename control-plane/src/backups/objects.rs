@@ -16,7 +16,7 @@ use trireme_store::{
 };
 
 use crate::{
-    encryption::{ClusterKey, DATA_KEYS_PREFIX, SECRETS, StoredKeys, key_id_of},
+    encryption::{ClusterKeys, DATA_KEYS_PREFIX, SECRETS, StoredKeys, key_id_of},
     registry::Stored,
 };
 
@@ -30,15 +30,15 @@ pub struct BackupObjects {
     keys: StoredKeys,
 }
 
-fn keys_of(state: &AsideState, cluster_key: &ClusterKey) -> Result<StoredKeys, KvError> {
+fn keys_of(state: &AsideState, cluster_keys: &ClusterKeys) -> Result<StoredKeys, KvError> {
     let mut keys = StoredKeys::default();
-    state.visit(KeyRange::prefix(DATA_KEYS_PREFIX), |kv| keys.add(&kv, cluster_key))?;
+    state.visit(KeyRange::prefix(DATA_KEYS_PREFIX), |kv| keys.add(&kv, cluster_keys))?;
     Ok(keys)
 }
 
 /// Counts the Secrets that the cluster key does not open.
-pub(super) fn unreadable_secrets(state: &AsideState, cluster_key: &ClusterKey) -> Result<usize, KvError> {
-    let (keys, mut count) = (keys_of(state, cluster_key)?, 0);
+pub(super) fn unreadable_secrets(state: &AsideState, cluster_keys: &ClusterKeys) -> Result<usize, KvError> {
+    let (keys, mut count) = (keys_of(state, cluster_keys)?, 0);
     state.visit(KeyRange::prefix(SECRETS), |mut kv| {
         keys.decrypt(&mut kv);
         count += usize::from(key_id_of(&kv.value).is_some());
@@ -48,8 +48,8 @@ pub(super) fn unreadable_secrets(state: &AsideState, cluster_key: &ClusterKey) -
 
 impl BackupObjects {
     /// Without a key, Secrets are unreadable.
-    pub(crate) fn new(state: AsideState, cluster_key: Option<&ClusterKey>) -> Result<Self, KvError> {
-        let keys = cluster_key.map(|key| keys_of(&state, key)).transpose()?;
+    pub(crate) fn new(state: AsideState, cluster_keys: Option<&ClusterKeys>) -> Result<Self, KvError> {
+        let keys = cluster_keys.map(|key| keys_of(&state, key)).transpose()?;
         let mut catalogue = Catalogue::default();
         state.visit(KeyRange::prefix(DEFINITIONS), |kv| {
             let name = String::from_utf8_lossy(&kv.key[DEFINITIONS.len()..]).into_owned();

@@ -14,7 +14,7 @@ use trireme_store::{
 };
 
 use super::{BackupProblem, Bucket, ProblemKind, schedule::default_schedule};
-use crate::{encryption::ClusterKey, environment::Environment};
+use crate::{encryption::ClusterKeys, environment::Environment};
 
 const PREFIX: &str = "/trireme/backups/";
 const SCHEDULE: &str = "/trireme/backups/schedule";
@@ -34,7 +34,7 @@ struct StoredSchedule {
 /// Access to the records.
 pub(crate) struct BackupRecords {
     kv: Arc<dyn Kv>,
-    cluster_key: ClusterKey,
+    cluster_keys: ClusterKeys,
     environment: Environment,
     started: Instant,
 }
@@ -58,10 +58,10 @@ pub(crate) struct Records {
 }
 
 impl BackupRecords {
-    pub(crate) fn new(kv: Arc<dyn Kv>, cluster_key: ClusterKey, environment: Environment) -> Arc<Self> {
+    pub(crate) fn new(kv: Arc<dyn Kv>, cluster_keys: ClusterKeys, environment: Environment) -> Arc<Self> {
         Arc::new(Self {
             kv,
-            cluster_key,
+            cluster_keys,
             environment,
             started: Instant::now(),
         })
@@ -102,7 +102,7 @@ impl BackupRecords {
 
     /// Returns the stored credentials of the bucket.
     pub(super) fn credentials(&self, records: &Records) -> Result<BackupCredentials, BackupProblem> {
-        let plain = self.cluster_key.open(SCHEDULE, &records.sealed_credentials);
+        let plain = self.cluster_keys.open(SCHEDULE, &records.sealed_credentials);
         let credentials = plain.and_then(|plain| BackupCredentials::decode(&plain[..]).ok());
         credentials.ok_or_else(|| {
             BackupProblem::new(
@@ -126,9 +126,10 @@ impl BackupRecords {
         credentials: Option<BackupCredentials>,
         revision: Revision,
     ) -> Result<bool, KvError> {
+        let cluster_key = self.cluster_keys.active(&*self.kv).await?;
         let seal = |credentials: BackupCredentials| {
             let nonce = self.environment.bytes();
-            self.cluster_key.seal(SCHEDULE, &credentials.encode_to_vec(), nonce)
+            cluster_key.seal(SCHEDULE, &credentials.encode_to_vec(), nonce)
         };
         let stored = StoredSchedule {
             schedule: Some(schedule),

@@ -18,7 +18,7 @@ use super::{
     take::{open_sealed, unseal_to},
     timestamp,
 };
-use crate::encryption::{ClusterKey, RecoveryRecord};
+use crate::encryption::{ClusterKeys, RecoveryRecord};
 
 /// Location of backups.
 #[derive(Debug, Clone)]
@@ -260,7 +260,7 @@ impl Fetched<'_> {
     }
 
     /// Decrypts the backup, and returns the path of the result. Blocking.
-    pub(crate) fn unseal(&self, key: &ClusterKey) -> Result<PathBuf, BackupProblem> {
+    pub(crate) fn unseal(&self, key: &ClusterKeys) -> Result<PathBuf, BackupProblem> {
         let sealed = open_sealed(&self.path)?.ok_or_else(|| BackupProblem::damaged(&self.path, "it is not sealed"))?;
         let plain = self.scratch.join("plain");
         unseal_to((sealed, &self.path), key, (&plain, 0), &CancellationToken::new())?;
@@ -271,7 +271,7 @@ impl Fetched<'_> {
     pub(crate) async fn replay(
         mut self,
         state: &mut AsideState,
-        key: Option<&ClusterKey>,
+        key: Option<&ClusterKeys>,
     ) -> Result<RestoredPoint, BackupProblem> {
         if let Some(base) = &self.base {
             let header = state.header();

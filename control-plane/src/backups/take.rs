@@ -22,7 +22,7 @@ use super::{
     problem::with_causes,
 };
 use crate::{
-    encryption::{ClusterKey, RecoveryKey, RecoveryRecord, SealedFile, SealedWriter},
+    encryption::{ClusterKeys, RecoveryKeys, RecoveryRecord, SealedFile, SealedWriter},
     limits::SEALED_FRAME_BYTES,
     registry::latest_revision,
 };
@@ -31,7 +31,7 @@ use crate::{
 struct Verification {
     path: PathBuf,
     scratch: PathBuf,
-    key: RecoveryKey,
+    keys: RecoveryKeys,
     floor_bytes: u64,
     /// Entries between the backup and `expected`.
     entries: Vec<CommittedEntry>,
@@ -58,8 +58,10 @@ impl BackupKeeper {
     ) -> Result<KeptFile, BackupProblem> {
         on_step("writing");
         // This read is linearizable, so the backup has all acknowledged writes.
-        let (record, key) = self.recovery.record_and_key().await?;
+        self.recovery.ensure().await?;
         let backup = self.store.backup().await?;
+        // The keys must not be older than the state.
+        let (record, keys) = self.recovery.record_and_keys().await?;
         let mut file = KeptFile {
             cluster: self.cluster.clone(),
             time_ms: self.now_ms(),
@@ -79,7 +81,7 @@ impl BackupKeeper {
         let verification = Verification {
             path: part.to_owned(),
             scratch: scratch.to_owned(),
-            key,
+            keys,
             floor_bytes,
             entries,
             expected,
@@ -137,15 +139,18 @@ impl BackupKeeper {
         output.finish().await
     }
 
-    /// Creates a sealed file.
+    /// Creates a sealed file. Its content must be older than this call, or a replaced key could open it.
     pub(super) async fn create(
         &self,
         path: &Path,
         record: Option<RecoveryRecord>,
         floor_bytes: u64,
     ) -> Result<SealedOutput, BackupProblem> {
-        let (path, key) = (path.to_owned(), self.recovery.cluster_key().clone());
-        let salt = self.environment.bytes();
+        let key = match &record {
+            Some(record) => self.recovery.cluster_keys().key_of(record)?,
+            None => self.recovery.active_cluster_key().await?,
+        };
+        let (path, salt) = (path.to_owned(), self.environment.bytes());
         blocking(move || {
             let file = GuardedFile::create(&path, floor_bytes);
             match file.and_then(|file| SealedWriter::new(file, &key, record, salt)) {
@@ -195,13 +200,13 @@ pub(super) fn open_sealed(path: &Path) -> Result<Option<SealedFile<File>>, Backu
 /// Writes the content of the sealed file at `path` to `plain`, and returns its size. Blocking.
 pub(super) fn unseal_to(
     (sealed, path): (SealedFile<File>, &Path),
-    key: &ClusterKey,
+    keys: &ClusterKeys,
     (plain, floor_bytes): (&Path, u64),
     stop: &CancellationToken,
 ) -> Result<u64, BackupProblem> {
     let unwritable = |error: io::Error| BackupProblem::of_file("write", plain, &error);
     let mut output = GuardedFile::create(plain, floor_bytes).map_err(unwritable)?;
-    let (mut input, mut buffer, mut bytes) = (sealed.unseal(key), vec![0; SEALED_FRAME_BYTES], 0);
+    let (mut input, mut buffer, mut bytes) = (sealed.unseal(keys), vec![0; SEALED_FRAME_BYTES], 0);
     while !stop.is_cancelled() {
         let count = input.read(&mut buffer);
         let count = count.map_err(|error| BackupProblem::of_file("read", path, &error))?;
@@ -234,7 +239,7 @@ impl Verification {
         let Self {
             path,
             scratch,
-            key,
+            keys,
             floor_bytes,
             entries,
             expected,
@@ -248,15 +253,15 @@ impl Verification {
             }
         };
         let sealed = open_sealed(&path)?.ok_or_else(|| damaged("it is not sealed"))?;
-        let opened = sealed.record.clone().unwrap_or_default().open(&key);
-        let (_, cluster_key) = opened.map_err(|error| damaged(&error.to_string()))?;
+        let opened = sealed.record.clone().unwrap_or_default().open(&keys);
+        let (_, cluster_keys) = opened.map_err(|error| damaged(&error.to_string()))?;
         directory::remove(&scratch)?;
         let plain = scratch.join("plain");
-        let bytes = unseal_to((sealed, &path), &cluster_key, (&plain, floor_bytes), &stop)?;
+        let bytes = unseal_to((sealed, &path), &cluster_keys, (&plain, floor_bytes), &stop)?;
         let room = directory::ensure_room(&scratch, bytes, floor_bytes);
         room.map_err(|error| BackupProblem::of_file("restore into", &scratch, &error))?;
         let mut state = AsideState::open(&plain, &scratch.join("store"), &stop).map_err(failed)?;
-        let unreadable = unreadable_secrets(&state, &cluster_key).map_err(|error| damaged(&error.to_string()))?;
+        let unreadable = unreadable_secrets(&state, &cluster_keys).map_err(|error| damaged(&error.to_string()))?;
         state.apply(entries).map_err(failed)?;
         if state.state_hash() != expected {
             return Err(damaged("its state hash differs from that of the server"));

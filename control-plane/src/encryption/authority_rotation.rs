@@ -10,7 +10,7 @@ use trireme_store::kv::{
     Txn,
 };
 
-use super::ClusterKey;
+use super::{ClusterKey, ClusterKeys};
 use crate::{
     environment::Environment,
     pki::{CertificateAuthority, Rotation, RotationStep},
@@ -56,17 +56,17 @@ pub struct RecordedRotation {
 /// Reads and changes the record.
 pub struct AuthorityRotations {
     kv: Arc<dyn Kv>,
-    cluster_key: ClusterKey,
+    cluster_keys: ClusterKeys,
     environment: Environment,
 }
 
 impl AuthorityRotations {
     /// Uses the record in `kv`.
     #[must_use]
-    pub fn new(kv: Arc<dyn Kv>, cluster_key: ClusterKey, environment: Environment) -> Self {
+    pub fn new(kv: Arc<dyn Kv>, cluster_keys: ClusterKeys, environment: Environment) -> Self {
         Self {
             kv,
-            cluster_key,
+            cluster_keys,
             environment,
         }
     }
@@ -88,7 +88,7 @@ impl AuthorityRotations {
                 certificate_pem,
                 sealed_key,
             } = authority.as_ref()?;
-            let key = self.cluster_key.open(AUTHORITY_ROTATION, sealed_key)?;
+            let key = self.cluster_keys.open(AUTHORITY_ROTATION, sealed_key)?;
             let key = String::from_utf8(key).ok()?;
             CertificateAuthority::from_pem(certificate_pem, &key).ok().map(Arc::new)
         };
@@ -160,10 +160,11 @@ impl AuthorityRotations {
         };
         let change = match next {
             Some((rotation, may_finish)) => {
+                let cluster_key = self.cluster_keys.active(&*self.kv).await?;
                 let stored = StoredRotation {
                     step: rotation.step.number(),
-                    old: Some(self.sealed(&rotation.old)),
-                    new: Some(self.sealed(&rotation.new)),
+                    old: Some(self.sealed(&rotation.old, &cluster_key)),
+                    new: Some(self.sealed(&rotation.new, &cluster_key)),
                     may_finish,
                 };
                 Op::put(AUTHORITY_ROTATION, stored.encode_to_vec())
@@ -181,11 +182,11 @@ impl AuthorityRotations {
         Ok(self.kv.txn(txn, fence).await?.succeeded)
     }
 
-    fn sealed(&self, authority: &CertificateAuthority) -> StoredAuthority {
+    fn sealed(&self, authority: &CertificateAuthority, cluster_key: &ClusterKey) -> StoredAuthority {
         let key = authority.key_pem().as_bytes();
         StoredAuthority {
             certificate_pem: authority.certificate_pem().to_owned(),
-            sealed_key: self.cluster_key.seal(AUTHORITY_ROTATION, key, self.environment.bytes()),
+            sealed_key: cluster_key.seal(AUTHORITY_ROTATION, key, self.environment.bytes()),
         }
     }
 }
@@ -201,14 +202,14 @@ mod tests {
     use trireme_store::LocalKv;
 
     use super::*;
-    use crate::{encryption::testing::cluster_key, environment::testing::manual};
+    use crate::{encryption::testing::cluster_keys, environment::testing::manual};
 
     #[tokio::test]
     async fn the_record_is_changed_step_by_step_and_hides_the_keys() {
         let (store, (_, environment)) = (Arc::new(LocalKv::new()), manual());
         let create = |name: &str| Arc::new(CertificateAuthority::create(name, environment.timestamp()).expect("CA"));
         let (old, new) = (create("a"), create("b"));
-        let rotations = AuthorityRotations::new(store.clone(), cluster_key(), environment.clone());
+        let rotations = AuthorityRotations::new(store.clone(), cluster_keys(), environment.clone());
         let read = async || rotations.read(Consistency::Linearizable).await.expect("read");
         assert!(read().await.is_none());
         assert!(rotations.begin(old.clone(), new.clone(), None).await.expect("begun"));

@@ -18,7 +18,7 @@ use trireme_store::kv::{
 };
 
 use super::{
-    ClusterKey,
+    ClusterKeys,
     data_key::{DataKey, KEY_ID_BYTES, key_id_of},
     encrypted_kv::SECRETS,
     sealing::KEY_BYTES,
@@ -86,7 +86,7 @@ pub(super) struct KeyRing {
 pub struct DataKeys {
     pub(super) kv: Arc<dyn Kv>,
     pub(super) environment: Environment,
-    cluster_key: ClusterKey,
+    cluster_keys: ClusterKeys,
     ring: RwLock<Arc<KeyRing>>,
     /// Ids in values for which the store has no usable key. They are not searched again until the keys change.
     missing: Mutex<BTreeSet<String>>,
@@ -98,12 +98,12 @@ pub struct DataKeys {
 impl DataKeys {
     /// Starts to follow the keys in `kv`, until the returned value is dropped. Must be called within a tokio runtime.
     #[must_use]
-    pub fn start(kv: Arc<dyn Kv>, cluster_key: ClusterKey, environment: Environment) -> Arc<Self> {
+    pub fn start(kv: Arc<dyn Kv>, cluster_keys: ClusterKeys, environment: Environment) -> Arc<Self> {
         let stop = CancellationToken::new();
         let keys = Arc::new(Self {
             kv,
             environment,
-            cluster_key,
+            cluster_keys,
             ring: RwLock::default(),
             missing: Mutex::default(),
             newest: watch::Sender::new(0),
@@ -187,8 +187,9 @@ impl DataKeys {
     async fn create(&self, only_first: bool) -> Result<String, KvError> {
         let id = hex::encode(self.environment.bytes::<KEY_ID_BYTES>());
         let secret: [u8; KEY_BYTES] = self.environment.bytes();
+        let cluster_key = self.cluster_keys.active(&*self.kv).await?;
         let stored = StoredKey {
-            sealed: self.cluster_key.seal(&id, &secret, self.environment.bytes()),
+            sealed: cluster_key.seal(&id, &secret, self.environment.bytes()),
             created_at_seconds: self.environment.timestamp().as_second(),
         };
         let key = Bytes::from(format!("{DATA_KEYS_PREFIX}{id}"));
@@ -264,7 +265,7 @@ impl DataKeys {
                 let Some(id) = id_of(kv) else { continue };
                 let stored = StoredKey::decode(kv.value.clone()).unwrap_or_default();
                 if !usable.contains_key(id)
-                    && let Some(key) = stored.open(id, &self.cluster_key)
+                    && let Some(key) = stored.open(id, &self.cluster_keys)
                 {
                     usable.insert(id.to_owned(), Arc::new(key));
                 }
@@ -319,8 +320,8 @@ impl std::fmt::Debug for DataKeys {
 }
 
 impl StoredKey {
-    fn open(&self, id: &str, cluster_key: &ClusterKey) -> Option<DataKey> {
-        let secret = cluster_key.open(id, &self.sealed)?;
+    fn open(&self, id: &str, cluster_keys: &ClusterKeys) -> Option<DataKey> {
+        let secret = cluster_keys.open(id, &self.sealed)?;
         Some(DataKey::new(id, secret.as_slice().try_into().ok()?))
     }
 }
@@ -331,10 +332,10 @@ pub(crate) struct StoredKeys(KeyRing);
 
 impl StoredKeys {
     /// Adds a key from below [`DATA_KEYS_PREFIX`], unless it is damaged.
-    pub(crate) fn add(&mut self, kv: &KeyValue, cluster_key: &ClusterKey) {
+    pub(crate) fn add(&mut self, kv: &KeyValue, cluster_keys: &ClusterKeys) {
         let stored = StoredKey::decode(kv.value.clone()).unwrap_or_default();
         if let Some(id) = id_of(kv)
-            && let Some(key) = stored.open(id, cluster_key)
+            && let Some(key) = stored.open(id, cluster_keys)
         {
             self.0.usable.insert(id.to_owned(), Arc::new(key));
         }

@@ -5,17 +5,20 @@
 //!
 //! There are three kinds of keys:
 //! - *Data keys* encrypt Secrets. The store contains them, sealed with the cluster key.
-//! - The *cluster key* is in the files of each server.
+//! - The *cluster key* is in the files of each server, with all earlier ones.
 //! - The *recovery key* opens the certificate authority and the cluster key in a backup. Administrators keep it.
 
 mod authority_rotation;
 mod cluster_key;
+mod cluster_keys;
 mod data_key;
 mod data_keys;
 mod encrypted_kv;
 mod recovery;
+mod recovery_key;
 mod sealed_file;
 mod sealing;
+mod token_secrets;
 mod upkeep;
 
 #[cfg(test)]
@@ -25,13 +28,16 @@ mod tests;
 
 pub use authority_rotation::{AUTHORITY_ROTATION, AuthorityRotations, RecordedRotation};
 pub use cluster_key::ClusterKey;
+pub use cluster_keys::ClusterKeys;
 pub use data_key::{OVERHEAD_BYTES, key_id_of};
 pub(crate) use data_keys::StoredKeys;
 pub use data_keys::{DATA_KEYS_PREFIX, DataKeys, KeyUse, KeyUses};
 pub(crate) use encrypted_kv::SECRETS;
 pub use encrypted_kv::{EncryptedKv, is_encrypted_kind};
-pub use recovery::{RECOVERY_RECORD, Recovery, RecoveryError, RecoveryKey, RecoveryRecord};
+pub use recovery::{RECOVERY_RECORD, Recovery, RecoveryError, RecoveryRecord};
+pub use recovery_key::{MalformedRecoveryKey, RecoveryKey, RecoveryKeys};
 pub(crate) use sealed_file::{SealedFile, SealedWriter};
+pub(crate) use token_secrets::TokenSecrets;
 pub use upkeep::run;
 
 /// Keys in the store that a cluster cannot use without the old cluster key.

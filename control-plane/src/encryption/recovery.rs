@@ -1,20 +1,19 @@
-//! Recovery key: opens the certificate authority and the cluster key in a backup.
+//! Recovery record: the certificate authority and the cluster keys, for a restore.
 //!
 //! The store contains both, sealed with the recovery key, and so does every backup. Administrators fetch the recovery key and
-//! keep it apart from the backups.
+//! keep it apart from the backups. The cluster key that seals the record is the one in use.
 
-use std::{fmt, str::FromStr, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use prost::Message;
-use sha2::{Digest, Sha256};
 use trireme_store::kv::{
     Compare, CompareResult, CompareTarget, Consistency, KeyRange, Kv, KvError, Op, RangeRequest, Revision, Txn,
 };
 
 use super::{
-    ClusterKey,
-    sealing::{self, KEY_BYTES},
+    ClusterKey, ClusterKeys, RecoveryKey, RecoveryKeys,
+    sealing::{self, KEY_BYTES, SEAL_BYTES},
 };
 use crate::{
     environment::Environment,
@@ -25,21 +24,9 @@ use crate::{
 /// Key of the record in the store.
 pub const RECOVERY_RECORD: &str = "/trireme/recovery";
 
-/// Beginning of a recovery key's text.
-const TEXT_PREFIX: &str = "trireme-recovery-";
-/// Size of a recovery key's id in bytes.
-const ID_BYTES: usize = 4;
-
-/// Key that opens backups.
-#[derive(Clone, PartialEq, Eq)]
-pub struct RecoveryKey([u8; KEY_BYTES]);
-
 /// Error about a recovery key.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    /// The text is not a complete recovery key.
-    #[error("this is not a recovery key; it begins with {TEXT_PREFIX} and has {} characters", TEXT_PREFIX.len() + 2 * (ID_BYTES + KEY_BYTES) + 1)]
-    Malformed,
     /// The backup needs another key.
     #[error("the backup needs the recovery key {needed}, and this is {given}")]
     OtherKey {
@@ -56,14 +43,14 @@ pub enum RecoveryError {
     Authority(#[from] PkiError),
 }
 
-/// The record: the cluster's secrets, sealed with the recovery key, and this key, sealed with the cluster key.
+/// The record: the cluster's secrets, sealed with the recovery key, and all recovery keys, sealed with the cluster key.
 #[derive(Clone, PartialEq, Message)]
 pub struct RecoveryRecord {
     /// Id of the recovery key.
     #[prost(string, tag = "1")]
     pub key_id: String,
     #[prost(bytes = "vec", tag = "2")]
-    sealed_key: Vec<u8>,
+    sealed_keys: Vec<u8>,
     #[prost(bytes = "vec", tag = "3")]
     sealed_secrets: Vec<u8>,
     /// Digest of the certificate authority in the record.
@@ -82,53 +69,15 @@ struct ClusterSecrets {
     #[prost(string, tag = "2")]
     ca_key_pem: String,
     #[prost(string, tag = "3")]
-    cluster_key: String,
+    cluster_keys: String,
 }
 
 /// Maintains the record of a cluster.
 pub struct Recovery {
     kv: Arc<dyn Kv>,
     authorities: Arc<Authorities>,
-    cluster_key: ClusterKey,
+    cluster_keys: ClusterKeys,
     environment: Environment,
-}
-
-impl RecoveryKey {
-    /// Returns the id, by which backups name the key.
-    #[must_use]
-    pub fn id(&self) -> String {
-        hex::encode(&Sha256::digest(self.0)[..ID_BYTES])
-    }
-}
-
-impl fmt::Display for RecoveryKey {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{TEXT_PREFIX}{}-{}", self.id(), hex::encode(self.0))
-    }
-}
-
-impl fmt::Debug for RecoveryKey {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "RecoveryKey({})", self.id())
-    }
-}
-
-impl FromStr for RecoveryKey {
-    type Err = RecoveryError;
-
-    fn from_str(text: &str) -> Result<Self, RecoveryError> {
-        let parts = text
-            .trim()
-            .strip_prefix(TEXT_PREFIX)
-            .and_then(|rest| rest.split_once('-'));
-        let (id, digits) = parts.ok_or(RecoveryError::Malformed)?;
-        let mut key = [0; KEY_BYTES];
-        hex::decode_to_slice(digits, &mut key).map_err(|_| RecoveryError::Malformed)?;
-        // The id is a checksum, too.
-        Some(Self(key))
-            .filter(|key| key.id() == id)
-            .ok_or(RecoveryError::Malformed)
-    }
 }
 
 impl RecoveryRecord {
@@ -138,23 +87,28 @@ impl RecoveryRecord {
         Self::decode(value).unwrap_or_default()
     }
 
-    /// Returns true if the record was made with this cluster key.
+    /// Returns true if the record was made with one of these keys.
     #[must_use]
-    pub fn is_of(&self, cluster_key: &ClusterKey) -> bool {
-        cluster_key.open(RECOVERY_RECORD, &self.sealed_key).is_some()
+    pub fn is_of(&self, cluster_keys: &ClusterKeys) -> bool {
+        cluster_keys.open(RECOVERY_RECORD, &self.sealed_keys).is_some()
     }
 
-    /// Opens the certificate authority and the cluster key.
+    /// Returns true if the cluster has replaced its first keys.
+    pub(crate) fn has_replaced_keys(&self) -> bool {
+        self.sealed_keys.len() > SEAL_BYTES + KEY_BYTES
+    }
+
+    /// Opens the certificate authority and the cluster keys.
     ///
     /// # Errors
     /// [`RecoveryError`] if the key is not the right one, or if the record is damaged.
-    pub fn open(&self, key: &RecoveryKey) -> Result<(CertificateAuthority, ClusterKey), RecoveryError> {
-        if self.key_id != key.id() {
+    pub fn open(&self, keys: &RecoveryKeys) -> Result<(CertificateAuthority, ClusterKeys), RecoveryError> {
+        let Some(key) = keys.all().iter().find(|key| key.id() == self.key_id) else {
             return Err(RecoveryError::OtherKey {
                 needed: self.key_id.clone(),
-                given: key.id(),
+                given: keys.newest().id(),
             });
-        }
+        };
         let sealed = sealing::open(
             &sealing::cipher(&key.0),
             RECOVERY_RECORD.as_bytes(),
@@ -163,8 +117,25 @@ impl RecoveryRecord {
         let secrets = sealed.and_then(|secrets| ClusterSecrets::decode(&secrets[..]).ok());
         let secrets = secrets.ok_or(RecoveryError::Damaged)?;
         let authority = CertificateAuthority::from_pem(&secrets.ca_certificate_pem, &secrets.ca_key_pem)?;
-        let cluster_key = ClusterKey::parse(&secrets.cluster_key).ok_or(RecoveryError::Damaged)?;
-        Ok((authority, cluster_key))
+        let cluster_keys = ClusterKeys::parse(&secrets.cluster_keys).ok_or(RecoveryError::Damaged)?;
+        Ok((authority, cluster_keys))
+    }
+}
+
+impl ClusterKeys {
+    /// Returns the key in use. The read is linearizable, so no server seals with a key that was replaced before the call.
+    pub(crate) async fn active(&self, kv: &dyn Kv) -> Result<ClusterKey, KvError> {
+        let (record, _) = read_record(kv, Consistency::Linearizable).await?;
+        self.key_of(&record.unwrap_or_default())
+    }
+
+    /// Returns the key that is in use with a record.
+    pub(crate) fn key_of(&self, record: &RecoveryRecord) -> Result<ClusterKey, KvError> {
+        if !record.has_replaced_keys() {
+            return Ok(self.first());
+        }
+        let opens = |key: &ClusterKey| key.open(RECOVERY_RECORD, &record.sealed_keys).is_some();
+        self.all().into_iter().rfind(opens).ok_or_else(missing_key)
     }
 }
 
@@ -174,90 +145,90 @@ impl Recovery {
     pub fn new(
         kv: Arc<dyn Kv>,
         authorities: Arc<Authorities>,
-        cluster_key: ClusterKey,
+        cluster_keys: ClusterKeys,
         environment: Environment,
     ) -> Self {
         Self {
             kv,
             authorities,
-            cluster_key,
+            cluster_keys,
             environment,
         }
     }
 
-    /// Returns the key that seals keys in the store. Joining servers receive it.
+    /// Returns the keys that open keys in the store. Joining servers receive them.
     #[must_use]
-    pub fn cluster_key(&self) -> &ClusterKey {
-        &self.cluster_key
+    pub fn cluster_keys(&self) -> &ClusterKeys {
+        &self.cluster_keys
+    }
+
+    /// Returns the cluster key in use.
+    pub(crate) async fn active_cluster_key(&self) -> Result<ClusterKey, KvError> {
+        self.cluster_keys.active(&*self.kv).await
     }
 
     /// Returns the id of the recovery key. Creates the record if there is none, or if the authority was replaced.
     pub async fn ensure(&self) -> Result<String, KvError> {
-        Ok(self.present(false).await?.id())
+        Ok(self.present(false).await?.1.newest().id())
     }
 
-    /// Returns the complete record and the key that opens it. The key does not count as fetched.
-    pub(crate) async fn record_and_key(&self) -> Result<(RecoveryRecord, RecoveryKey), KvError> {
-        let key = self.present(false).await?;
-        let (record, _) = self.read(Consistency::Linearizable).await?;
-        Ok((record.unwrap_or_default(), key))
+    /// Returns the complete record and the keys that open it. They do not count as fetched.
+    pub(crate) async fn record_and_keys(&self) -> Result<(RecoveryRecord, RecoveryKeys), KvError> {
+        self.present(false).await
     }
 
-    /// Returns the recovery key for an administrator, who then has fetched it.
-    pub async fn fetch(&self) -> Result<RecoveryKey, KvError> {
-        self.present(true).await
+    /// Returns the recovery keys for an administrator, who then has fetched them.
+    pub async fn fetch(&self) -> Result<RecoveryKeys, KvError> {
+        Ok(self.present(true).await?.1)
     }
 
     /// Returns the id of the recovery key if no administrator has fetched it yet.
     pub async fn unfetched(&self) -> Result<Option<String>, KvError> {
-        let (record, _) = self.read(Consistency::Serializable).await?;
+        let (record, _) = read_record(&*self.kv, Consistency::Serializable).await?;
         let unfetched = record.filter(|record| record.fetched_at_seconds == 0);
         Ok(unfetched.map(|record| record.key_id))
     }
 
-    /// Returns the recovery key, after its record is complete.
-    async fn present(&self, is_fetched: bool) -> Result<RecoveryKey, KvError> {
+    /// Puts a recovery key and its cluster key in use. All servers must have that cluster key. Returns false if `present_id` does
+    /// not name the key in use, or if the cluster has used the new one before.
+    pub(crate) async fn replace(&self, present_id: &str, new: &RecoveryKey) -> Result<bool, KvError> {
+        let (stored, revision) = read_record(&*self.kv, Consistency::Linearizable).await?;
+        let mut keys = self.keys_in(&stored.unwrap_or_default()).ok_or_else(missing_key)?;
+        if keys.newest().id() != present_id || keys.all().contains(new) {
+            return Ok(false);
+        }
+        keys.add(new.clone());
+        let now = self.environment.timestamp().as_second();
+        let record = self.record(&self.authorities.issuer(), &keys, now);
+        self.write(&record, revision).await
+    }
+
+    /// Returns the record and the recovery keys, after the record is complete.
+    async fn present(&self, is_fetched: bool) -> Result<(RecoveryRecord, RecoveryKeys), KvError> {
         let authority = self.authorities.issuer();
         for _ in 0..RECOVERY_RECORD_ATTEMPTS_MAX {
-            let (stored, revision) = self.read(Consistency::Linearizable).await?;
-            let known = stored.as_ref().and_then(|record| self.key_in(record));
+            let (stored, revision) = read_record(&*self.kv, Consistency::Linearizable).await?;
+            let stored = stored.unwrap_or_default();
+            let known = self.keys_in(&stored);
             // After a restore without the old keys, the authority is new, too.
-            let is_own = |record: &RecoveryRecord| record.authority == authority.digest().to_string();
+            let is_own = stored.authority == authority.digest().to_string();
             // A server without the file derives a key. A record with that one is the wrong one.
-            let is_right = |record: &RecoveryRecord| is_own(record) && !record.is_of(&ClusterKey::of(&authority));
-            if known.is_none() && stored.as_ref().is_some_and(is_right) {
-                let why =
-                    "this server has not the cluster's key; copy pki/cluster.key from another server, and restart it";
-                return Err(KvError::Encryption(why.to_owned()));
+            let is_right = || stored.has_replaced_keys() || (is_own && !stored.is_of(&ClusterKeys::of(&authority)));
+            if known.is_none() && is_right() {
+                return Err(missing_key());
             }
-            let fetched_before = match (&stored, &known) {
-                (Some(record), Some(_)) => record.fetched_at_seconds,
-                _ => 0,
-            };
-            let key = known.unwrap_or_else(|| RecoveryKey(self.environment.bytes()));
+            let fetched_before = if known.is_some() { stored.fetched_at_seconds } else { 0 };
+            let keys = known.unwrap_or_else(|| RecoveryKey::random(&self.environment).into());
             let fetched_at_seconds = match fetched_before {
                 0 if is_fetched => self.environment.timestamp().as_second(),
                 before => before,
             };
-            let is_complete = stored.is_some_and(|record| {
-                record.key_id == key.id() && is_own(&record) && record.fetched_at_seconds == fetched_at_seconds
-            });
-            if is_complete {
-                return Ok(key);
+            if stored.key_id == keys.newest().id() && is_own && stored.fetched_at_seconds == fetched_at_seconds {
+                return Ok((stored, keys));
             }
-            let record = self.record(&authority, &key, fetched_at_seconds);
-            let unchanged = Compare {
-                range: KeyRange::key(RECOVERY_RECORD),
-                result: CompareResult::Equal,
-                target: CompareTarget::ModRevision(revision),
-            };
-            let txn = Txn {
-                compares: vec![unchanged],
-                success: vec![Op::put(RECOVERY_RECORD, record.encode_to_vec())],
-                failure: Vec::new(),
-            };
-            if self.kv.txn(txn, None).await?.succeeded {
-                return Ok(key);
+            let record = self.record(&authority, &keys, fetched_at_seconds);
+            if self.write(&record, revision).await? {
+                return Ok((record, keys));
             }
         }
         Err(KvError::Encryption(
@@ -265,22 +236,27 @@ impl Recovery {
         ))
     }
 
-    /// Returns the key that a record names; `None` if it was sealed with another cluster key.
-    fn key_in(&self, record: &RecoveryRecord) -> Option<RecoveryKey> {
-        let key = self.cluster_key.open(RECOVERY_RECORD, &record.sealed_key)?;
-        Some(RecoveryKey(key.try_into().ok()?)).filter(|key| key.id() == record.key_id)
+    /// Returns the recovery keys in a record; `None` if it was sealed with an unknown cluster key.
+    fn keys_in(&self, record: &RecoveryRecord) -> Option<RecoveryKeys> {
+        let keys = self.cluster_keys.open(RECOVERY_RECORD, &record.sealed_keys)?;
+        RecoveryKeys::from_bytes(&keys).filter(|keys| keys.newest().id() == record.key_id)
     }
 
-    fn record(&self, authority: &CertificateAuthority, key: &RecoveryKey, fetched_at_seconds: i64) -> RecoveryRecord {
+    fn record(&self, authority: &CertificateAuthority, keys: &RecoveryKeys, fetched_at_seconds: i64) -> RecoveryRecord {
+        // This server can have the next key already. The present one must not open it.
+        let later = keys.all().iter().skip(1).map(RecoveryKey::cluster_key);
+        let used = ClusterKeys::from(self.cluster_keys.first()).with(later);
         let secrets = ClusterSecrets {
             ca_certificate_pem: authority.certificate_pem().to_owned(),
             ca_key_pem: authority.key_pem().to_owned(),
-            cluster_key: self.cluster_key.to_text(),
+            cluster_keys: used.to_text(),
         };
-        let (cipher, nonce) = (sealing::cipher(&key.0), self.environment.bytes());
+        let (cipher, nonce) = (sealing::cipher(&keys.newest().0), self.environment.bytes());
         RecoveryRecord {
-            key_id: key.id(),
-            sealed_key: self.cluster_key.seal(RECOVERY_RECORD, &key.0, self.environment.bytes()),
+            key_id: keys.newest().id(),
+            sealed_keys: used
+                .last()
+                .seal(RECOVERY_RECORD, &keys.to_bytes(), self.environment.bytes()),
             sealed_secrets: sealing::seal(
                 &cipher,
                 RECOVERY_RECORD.as_bytes(),
@@ -293,14 +269,34 @@ impl Recovery {
         }
     }
 
-    async fn read(&self, consistency: Consistency) -> Result<(Option<RecoveryRecord>, Revision), KvError> {
-        let request = RangeRequest::latest(KeyRange::key(RECOVERY_RECORD));
-        let response = self.kv.range(request, consistency).await?;
-        Ok(match response.kvs.into_iter().next() {
-            Some(kv) => (Some(RecoveryRecord::read(kv.value)), kv.mod_revision),
-            None => (None, 0),
-        })
+    /// Writes the record. Returns false if the stored one is no longer that of `revision`.
+    async fn write(&self, record: &RecoveryRecord, revision: Revision) -> Result<bool, KvError> {
+        let unchanged = Compare {
+            range: KeyRange::key(RECOVERY_RECORD),
+            result: CompareResult::Equal,
+            target: CompareTarget::ModRevision(revision),
+        };
+        let txn = Txn {
+            compares: vec![unchanged],
+            success: vec![Op::put(RECOVERY_RECORD, record.encode_to_vec())],
+            failure: Vec::new(),
+        };
+        Ok(self.kv.txn(txn, None).await?.succeeded)
     }
+}
+
+async fn read_record(kv: &dyn Kv, consistency: Consistency) -> Result<(Option<RecoveryRecord>, Revision), KvError> {
+    let request = RangeRequest::latest(KeyRange::key(RECOVERY_RECORD));
+    let response = kv.range(request, consistency).await?;
+    Ok(match response.kvs.into_iter().next() {
+        Some(kv) => (Some(RecoveryRecord::read(kv.value)), kv.mod_revision),
+        None => (None, 0),
+    })
+}
+
+fn missing_key() -> KvError {
+    let why = "this server has not the cluster's key; copy pki/cluster.key from another server, and restart it";
+    KvError::Encryption(why.to_owned())
 }
 
 impl fmt::Debug for Recovery {

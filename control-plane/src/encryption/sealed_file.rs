@@ -11,7 +11,7 @@ use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 use prost::Message;
 use ring::aead::LessSafeKey;
 
-use super::{ClusterKey, RecoveryRecord, sealing};
+use super::{ClusterKey, ClusterKeys, RecoveryRecord, sealing};
 use crate::limits::{SEALED_FRAME_BYTES, SEALED_HEADER_MAX_BYTES};
 
 const MAGIC: &[u8; 8] = b"TRISEAL1";
@@ -44,7 +44,8 @@ pub(crate) struct SealedFile<R> {
 /// Reads the content of a sealed file. Damage is an error of the kind `InvalidData`.
 pub(crate) struct SealedReader<R> {
     input: R,
-    cipher: LessSafeKey,
+    /// The first frame tells which of them is that of the file.
+    ciphers: Vec<LessSafeKey>,
     frames: u64,
     current: io::Cursor<Vec<u8>>,
     is_last: bool,
@@ -169,10 +170,10 @@ impl<R: Read> SealedFile<R> {
     }
 
     /// Returns a reader of the content.
-    pub(crate) fn unseal(self, key: &ClusterKey) -> SealedReader<R> {
+    pub(crate) fn unseal(self, keys: &ClusterKeys) -> SealedReader<R> {
         SealedReader {
             input: self.input,
-            cipher: key.file_cipher(&self.header),
+            ciphers: keys.all().iter().map(|key| key.file_cipher(&self.header)).collect(),
             frames: 0,
             current: io::Cursor::default(),
             is_last: false,
@@ -201,8 +202,12 @@ impl<R: Read> SealedReader<R> {
     fn read_frame(&mut self) -> io::Result<()> {
         let (length, is_last) = read_frame_head(&mut self.input)?;
         let sealed = read_bytes(&mut self.input, length)?;
-        let deflated = sealing::open(&self.cipher, &place_of(self.frames, is_last), &sealed);
-        let deflated = deflated.ok_or_else(|| damaged("it was changed, or belongs to another cluster"))?;
+        let place = place_of(self.frames, is_last);
+        let open = |cipher| Some((sealing::open(&cipher, &place, &sealed)?, cipher));
+        let opened = self.ciphers.drain(..).rev().find_map(open);
+        let (deflated, cipher) = opened
+            .ok_or_else(|| damaged("it was changed, belongs to another cluster, or needs a newer recovery key"))?;
+        self.ciphers.push(cipher);
         if is_last && self.input.read(&mut [0])? != 0 {
             return Err(damaged("bytes follow its end"));
         }
@@ -244,7 +249,7 @@ mod tests {
 
     fn unseal(file: &[u8], key: &ClusterKey) -> Option<Vec<u8>> {
         let mut content = Vec::new();
-        let mut reader = SealedFile::open(file).ok()??.unseal(key);
+        let mut reader = SealedFile::open(file).ok()??.unseal(&key.clone().into());
         reader.read_to_end(&mut content).ok()?;
         Some(content)
     }

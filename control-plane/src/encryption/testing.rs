@@ -1,7 +1,7 @@
 //! A cluster key for tests.
 
-use super::ClusterKey;
+use super::ClusterKeys;
 
-pub(crate) fn cluster_key() -> ClusterKey {
-    ClusterKey::parse(&"07".repeat(32)).expect("a key")
+pub(crate) fn cluster_keys() -> ClusterKeys {
+    ClusterKeys::parse(&"07".repeat(32)).expect("a key")
 }

@@ -3,15 +3,17 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use prost::Message;
 use trireme_store::{
     LocalKv,
     kv::{Consistency, KeyRange, Kv, KvError, Op, RangeRequest, Txn, WatchRequest},
 };
 
-use super::{testing::cluster_key, *};
+use super::{testing::cluster_keys, *};
 use crate::{
     environment::{Environment, testing::manual},
-    pki::{Authorities, CertificateAuthority},
+    limits::{CLUSTER_KEYS_MAX, SEALED_HEADER_MAX_BYTES},
+    pki::{Authorities, CertificateAuthority, SealingSecrets},
 };
 
 const PLACE: &str = "/registry/core/secrets/shop/db";
@@ -23,8 +25,8 @@ struct Server {
 }
 
 impl Server {
-    fn start(store: &Arc<LocalKv>, cluster_key: ClusterKey, environment: &Environment) -> Self {
-        let keys = DataKeys::start(store.clone(), cluster_key, environment.clone());
+    fn start(store: &Arc<LocalKv>, cluster_keys: ClusterKeys, environment: &Environment) -> Self {
+        let keys = DataKeys::start(store.clone(), cluster_keys, environment.clone());
         let kv = EncryptedKv::new(store.clone(), keys.clone());
         Self { kv, keys }
     }
@@ -60,8 +62,8 @@ async fn key_of(store: &LocalKv) -> String {
 async fn after_a_rotation_nothing_uses_the_old_key() {
     let (store, (_, environment)) = (Arc::new(LocalKv::new()), manual());
     let (one, two) = (
-        Server::start(&store, cluster_key(), &environment),
-        Server::start(&store, cluster_key(), &environment),
+        Server::start(&store, cluster_keys(), &environment),
+        Server::start(&store, cluster_keys(), &environment),
     );
     let leadership = store.leadership();
     assert!(one.keys.encrypt_all(leadership).await.expect("nothing to do").is_none());
@@ -125,11 +127,11 @@ async fn after_a_rotation_nothing_uses_the_old_key() {
 #[tokio::test]
 async fn a_foreign_or_damaged_key_is_refused_with_the_cause() {
     let (store, (_, environment)) = (Arc::new(LocalKv::new()), manual());
-    let server = Server::start(&store, cluster_key(), &environment);
+    let server = Server::start(&store, cluster_keys(), &environment);
     server.put("secret").await.expect("written");
     let id = key_of(&store).await;
 
-    let other_key = ClusterKey::parse(&"08".repeat(32)).expect("a key");
+    let other_key = ClusterKeys::parse(&"08".repeat(32)).expect("a key");
     let stranger = Server::start(&store, other_key, &environment);
     assert_eq!(
         key_id_of(&stranger.get().await),
@@ -163,10 +165,10 @@ async fn a_foreign_or_damaged_key_is_refused_with_the_cause() {
 async fn the_leader_encrypts_without_being_asked() {
     let (store, (_, environment)) = (Arc::new(LocalKv::new()), manual());
     put(&*store, PLACE, "plain").await.expect("written");
-    let server = Server::start(&store, cluster_key(), &environment);
+    let server = Server::start(&store, cluster_keys(), &environment);
     let authority = CertificateAuthority::create("c1", environment.timestamp()).expect("CA");
     let authorities = Authorities::new(&Arc::new(authority), None).expect("authorities");
-    let recovery = Recovery::new(store.clone(), authorities, cluster_key(), environment);
+    let recovery = Recovery::new(store.clone(), authorities, cluster_keys(), environment);
     let (_leads, leadership) = tokio::sync::watch::channel(Some(store.leadership()));
     tokio::spawn(run(server.keys.clone(), Arc::new(recovery), leadership));
     let encrypted = async {
@@ -184,23 +186,26 @@ async fn only_the_right_recovery_key_opens_a_backup() {
     let (store, (_, environment)) = (Arc::new(LocalKv::new()), manual());
     let create = |name: &str| Arc::new(CertificateAuthority::create(name, environment.timestamp()).expect("CA"));
     let authority = create("c1");
-    let start = |authority: &Arc<CertificateAuthority>, cluster_key| {
+    let start = |authority: &Arc<CertificateAuthority>, cluster_keys| {
         let authorities = Authorities::new(authority, None).expect("authorities");
-        Recovery::new(store.clone(), authorities, cluster_key, environment.clone())
+        Recovery::new(store.clone(), authorities, cluster_keys, environment.clone())
     };
-    let recovery = start(&authority, cluster_key());
+    let recovery = start(&authority, cluster_keys());
     let id = recovery.ensure().await.expect("created");
     assert_eq!(recovery.unfetched().await.expect("read"), Some(id.clone()));
     let key = recovery.fetch().await.expect("fetched");
-    assert_eq!((key.id(), recovery.unfetched().await.expect("read")), (id, None));
+    assert_eq!(
+        (key.newest().id(), recovery.unfetched().await.expect("read")),
+        (id, None)
+    );
 
     let text = key.to_string();
-    let parsed: RecoveryKey = text.parse().expect("a key");
+    let parsed: RecoveryKeys = text.parse().expect("a key");
     let record = || async { RecoveryRecord::read(get(&*store, RECOVERY_RECORD).await) };
     let (opened, opened_key) = record().await.open(&parsed).expect("opened");
     assert_eq!(opened.digest(), authority.digest());
     assert_eq!(opened.key_pem(), authority.key_pem());
-    assert!(opened_key == cluster_key());
+    assert_eq!(opened_key.all(), cluster_keys().all());
     for wrong in [
         "",
         "x",
@@ -208,12 +213,12 @@ async fn only_the_right_recovery_key_opens_a_backup() {
         &text.replace("-recovery-", "-"),
         &text.replace('a', "b"),
     ] {
-        assert!(wrong.parse::<RecoveryKey>().is_err(), "{wrong}");
+        assert!(wrong.parse::<RecoveryKeys>().is_err(), "{wrong}");
     }
 
     // A new authority is sealed with the same key, and a cluster with other keys needs a new one.
-    let (second, other_key) = (create("c2"), ClusterKey::parse(&"08".repeat(32)).expect("a key"));
-    assert_eq!(start(&second, cluster_key()).fetch().await.expect("fetched"), key);
+    let (second, other_key) = (create("c2"), ClusterKeys::parse(&"08".repeat(32)).expect("a key"));
+    assert_eq!(start(&second, cluster_keys()).fetch().await.expect("fetched"), key);
     assert_eq!(record().await.open(&key).expect("opened").0.digest(), second.digest());
     let without_key = start(&second, other_key.clone()).ensure().await;
     assert!(without_key.is_err() && record().await.open(&key).is_ok());
@@ -221,7 +226,70 @@ async fn only_the_right_recovery_key_opens_a_backup() {
     assert_ne!(newest, key);
     let refused = record().await.open(&key).expect_err("refused").to_string();
     assert!(
-        refused.contains(&newest.id()) && refused.contains(&key.id()),
+        refused.contains(&newest.newest().id()) && refused.contains(&key.newest().id()),
         "{refused}"
     );
+}
+
+fn recovery_with(store: &Arc<LocalKv>, keys: ClusterKeys, environment: &Environment) -> Arc<Recovery> {
+    let authorities = Authorities::new(&new_authority(environment), None).expect("authorities");
+    Arc::new(Recovery::new(store.clone(), authorities, keys, environment.clone()))
+}
+
+fn new_authority(environment: &Environment) -> Arc<CertificateAuthority> {
+    Arc::new(CertificateAuthority::create("c", environment.timestamp()).expect("CA"))
+}
+
+#[tokio::test]
+async fn a_replaced_cluster_key_opens_nothing_that_is_sealed_later() {
+    let (store, (_, environment)) = (Arc::new(LocalKv::new()), manual());
+    let new = RecoveryKey::random(&environment);
+    let (stolen, keys) = (cluster_keys(), cluster_keys().with([new.cluster_key()].into_iter()));
+    let recovery = recovery_with(&store, keys.clone(), &environment);
+    let server = Server::start(&store, keys.clone(), &environment);
+    server.put("before").await.expect("written");
+    let (old_record, old) = recovery.record_and_keys().await.expect("read");
+    let in_record = old_record.open(&old).expect("opened").1;
+    assert_eq!(in_record.all(), stolen.all(), "the old record lacks the next key");
+    assert_eq!(recovery.active_cluster_key().await.expect("read"), stolen.first());
+
+    assert!(!recovery.replace("another", &new).await.expect("asked"));
+    assert!(recovery.replace(&old.newest().id(), &new).await.expect("asked"));
+    assert!(!recovery.replace(&new.id(), old.newest()).await.expect("asked"));
+    let (record, all) = recovery.record_and_keys().await.expect("read");
+    assert!(!record.is_of(&stolen) && record.open(&old).is_err() && old_record.open(&all).is_ok());
+    let restored = record.open(&new.clone().into()).expect("opened").1;
+    assert_eq!(Server::start(&store, restored, &environment).get().await, "before");
+
+    server.keys.rotate().await.expect("rotated");
+    server.put("after").await.expect("written");
+    let thief = Server::start(&store, stolen.clone(), &environment);
+    assert_ne!(thief.get().await, "after");
+    assert!(thief.keys.rotate().await.is_err(), "the old key seals no more");
+    let without_key = recovery_with(&store, stolen.clone(), &environment);
+    assert!(without_key.ensure().await.is_err(), "the record stays");
+
+    let authority = new_authority(&environment);
+    let [ours, theirs] = [keys, stolen].map(|keys| AuthorityRotations::new(store.clone(), keys, environment.clone()));
+    let begun = ours.begin(authority.clone(), new_authority(&environment), None).await;
+    assert!(begun.expect("begun") && theirs.read(Consistency::Linearizable).await.is_err());
+    let for_tokens = TokenSecrets { recovery, authority };
+    assert_eq!(for_tokens.active().await.expect("read"), new.cluster_key().to_text());
+}
+
+#[tokio::test]
+async fn a_record_with_the_most_keys_fits_into_a_backup() {
+    let (store, (_, environment)) = (Arc::new(LocalKv::new()), manual());
+    let later: Vec<_> = (1..CLUSTER_KEYS_MAX)
+        .map(|_| RecoveryKey::random(&environment))
+        .collect();
+    let keys = cluster_keys().with(later.iter().map(RecoveryKey::cluster_key));
+    let recovery = recovery_with(&store, keys, &environment);
+    let mut id = recovery.ensure().await.expect("created");
+    for key in &later {
+        assert!(recovery.replace(&id, key).await.expect("asked"));
+        id = key.id();
+    }
+    let (record, _) = recovery.record_and_keys().await.expect("read");
+    assert!(record.encoded_len() + 1024 < SEALED_HEADER_MAX_BYTES);
 }

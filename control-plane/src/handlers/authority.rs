@@ -97,7 +97,8 @@ impl KeysService {
         self.rotation_progress().await
     }
 
-    async fn begin_rotation(&self, stale: Option<&RecordedRotation>) -> Result<(), ApiError> {
+    /// Fails unless every server answers.
+    pub(super) async fn require_all_servers(&self) -> Result<(), ApiError> {
         let steps = server_steps(&self.held, &*self.control, &*self.peers).await;
         let unable = steps.into_iter().filter(|step| step.told.is_none());
         let unable: Vec<String> = unable.map(|step| step.server).collect();
@@ -108,6 +109,11 @@ impl KeysService {
                 unable.join(", ")
             )));
         }
+        Ok(())
+    }
+
+    async fn begin_rotation(&self, stale: Option<&RecordedRotation>) -> Result<(), ApiError> {
+        self.require_all_servers().await?;
         let next = CertificateAuthority::create_next(&self.cluster_id, self.environment.timestamp())?;
         let old = self.authorities.issuer();
         // If another administrator was faster, that replacement counts.

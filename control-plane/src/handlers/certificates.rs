@@ -14,6 +14,7 @@ use super::keys::KeysService;
 use crate::{
     limits,
     nodes::sessions::NodeSessions,
+    peers::StatusSource,
     pki::{Authorities, CertificateDetails, CertificateSource, details_of, details_of_pem},
     status::ApiError,
 };

@@ -1,6 +1,6 @@
 //! Calls about the keys that protect stored data, and about certificates.
 
-use std::sync::Arc;
+use std::{path::PathBuf, sync::Arc};
 
 use trireme_proto::v1::{EncryptionKey, ListEncryptionKeysResponse};
 
@@ -8,7 +8,7 @@ use super::{certificates::HeldCertificates, cluster::ClusterControl};
 use crate::{
     encryption::{AuthorityRotations, DataKeys, KeyUse, Recovery},
     environment::Environment,
-    peers::StatusSource,
+    peers::ServerPeers,
     pki::{Authorities, IssuedCertificates},
     registry::world_cache::WorldCache,
     status::ApiError,
@@ -16,6 +16,8 @@ use crate::{
 
 /// State that these calls need.
 pub(crate) struct KeysService {
+    /// Directory with this server's keys.
+    pub(crate) pki_dir: PathBuf,
     /// Keys that encrypt Secrets.
     pub(crate) data_keys: Arc<DataKeys>,
     /// Recovery key.
@@ -31,7 +33,7 @@ pub(crate) struct KeysService {
     /// Members of the cluster.
     pub(crate) control: Arc<dyn ClusterControl>,
     /// The other servers.
-    pub(crate) peers: Arc<dyn StatusSource>,
+    pub(crate) peers: Arc<ServerPeers>,
     /// This server's view of the cluster.
     pub(crate) world: Arc<WorldCache>,
     /// Id of the cluster.

@@ -6,6 +6,7 @@ mod account_tokens;
 mod authority;
 mod certificates;
 pub(crate) mod cluster;
+mod cluster_key;
 mod connections;
 mod discovery;
 mod drills;

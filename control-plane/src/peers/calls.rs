@@ -8,8 +8,8 @@ use std::{
 use tonic::{Request, Status, service::interceptor::InterceptedService, transport::Channel};
 use trireme_proto::v1::{
     ForwardHeartbeatsRequest, ForwardUsageRequest, NodeUsageReport, ReadAuditRequest, ReadAuditResponse,
-    ReadUsageRequest, ServerStatusRequest, ServerStatusResponse, server_internal_client::ServerInternalClient,
-    upgrades_client::UpgradesClient,
+    ReadUsageRequest, ServerStatusRequest, ServerStatusResponse, keys_client::KeysClient,
+    server_internal_client::ServerInternalClient, upgrades_client::UpgradesClient,
 };
 use trireme_store::{Member, Store, request_id};
 
@@ -113,6 +113,11 @@ impl ServerPeers {
     /// Like [`separate_client`](Self::separate_client), for the transfer of a program.
     pub(crate) fn separate_upgrades_client(&self, member: &Member) -> Result<UpgradesClient<Channel>, ApiError> {
         self.connect(member).map(UpgradesClient::new)
+    }
+
+    /// Returns a client for calls about keys.
+    pub(crate) fn keys_client(&self, member: &Member) -> Result<KeysClient<Channel>, ApiError> {
+        Ok(KeysClient::new(self.shared_channel(member)?))
     }
 
     fn shared_channel(&self, member: &Member) -> Result<Channel, ApiError> {

@@ -40,7 +40,8 @@ pub use tls::{
 };
 pub use token_issuers::{InvalidIssuedToken, TokenIssuers};
 pub(crate) use token_issuers::{LoginCode, LoginError};
-pub use token_keys::{InvalidToken, TokenKeyError, TokenKeys};
+pub(crate) use token_keys::TOKEN_KEYS_PREFIX;
+pub use token_keys::{InvalidToken, SealingSecrets, TokenKeyError, TokenKeys};
 pub use token_webhook::TokenWebhookConfig;
 pub(crate) use token_webhook::{TokenWebhook, TokenWebhookError};
 pub(crate) use tokens::token_expiry;

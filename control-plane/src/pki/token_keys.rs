@@ -5,10 +5,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, PoisonError, RwLock, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, PoisonError, RwLock, Weak},
 };
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -38,7 +35,8 @@ use crate::{
     },
 };
 
-const PREFIX: &str = "/trireme/token-keys/";
+/// Prefix of the keys in the store.
+pub(crate) const TOKEN_KEYS_PREFIX: &str = "/trireme/token-keys/";
 const ALGORITHM: &str = "ES256";
 /// Size of a coordinate of a point on P-256. Public keys are the byte 4 and two coordinates.
 const COORDINATE_BYTES: usize = 32;
@@ -66,6 +64,29 @@ pub enum InvalidToken {
     /// The signature is wrong.
     #[error("its signature is wrong")]
     Signature,
+}
+
+/// Secrets of the servers that seal the keys.
+#[async_trait::async_trait]
+pub trait SealingSecrets: Send + Sync + 'static {
+    /// Returns the secrets that open stored keys.
+    fn all(&self) -> Vec<String>;
+
+    /// Returns the secret that seals new keys.
+    async fn active(&self) -> Result<String, KvError>;
+}
+
+/// The last secret seals.
+#[cfg(test)]
+#[async_trait::async_trait]
+impl SealingSecrets for Vec<&'static str> {
+    fn all(&self) -> Vec<String> {
+        self.iter().map(ToString::to_string).collect()
+    }
+
+    async fn active(&self) -> Result<String, KvError> {
+        Ok(self.all().pop().expect("a secret"))
+    }
 }
 
 /// A key as stored.
@@ -105,10 +126,7 @@ struct Header {
 pub struct TokenKeys {
     kv: Arc<dyn Kv>,
     environment: Environment,
-    /// Keys that open stored ones.
-    sealing: Vec<LessSafeKey>,
-    /// The last of them seals new ones, rather than the first.
-    seals_with_last: AtomicBool,
+    secrets: Box<dyn SealingSecrets>,
     ring: RwLock<Arc<KeyRing>>,
     /// Claims of tokens whose signature was verified, by the digest of the token.
     verified: RwLock<BTreeMap<[u8; 32], Arc<TokenClaims>>>,
@@ -118,21 +136,14 @@ pub struct TokenKeys {
 }
 
 impl TokenKeys {
-    /// Starts to follow the keys in the store, until the returned value is dropped. Only servers know the `secrets`. The first
-    /// seals new keys until [`seal_with_last`](Self::seal_with_last).
-    ///
-    /// # Errors
-    /// [`TokenKeyError::Crypto`].
-    pub fn start(kv: Arc<dyn Kv>, secrets: &[&str], environment: Environment) -> Result<Arc<Self>, TokenKeyError> {
+    /// Starts to follow the keys in the store, until the returned value is dropped.
+    #[must_use]
+    pub fn start(kv: Arc<dyn Kv>, secrets: impl SealingSecrets, environment: Environment) -> Arc<Self> {
         let stop = CancellationToken::new();
         let keys = Arc::new(Self {
             kv,
             environment,
-            sealing: secrets
-                .iter()
-                .map(|secret| sealing_key(secret))
-                .collect::<Result<_, _>>()?,
-            seals_with_last: AtomicBool::new(false),
+            secrets: Box::new(secrets),
             ring: RwLock::default(),
             verified: RwLock::default(),
             searched: Mutex::default(),
@@ -140,20 +151,20 @@ impl TokenKeys {
         });
         let followed = Arc::downgrade(&keys);
         tokio::spawn(async move { stop.run_until_cancelled(follow(followed)).await });
-        Ok(keys)
+        keys
     }
 
     /// Reads all keys. Returns a watcher for the next change.
     async fn read_and_watch(&self) -> Result<Box<dyn Watcher>, KvError> {
         let revision = self.read(Consistency::Serializable).await?;
-        let range = KeyRange::prefix(PREFIX);
+        let range = KeyRange::prefix(TOKEN_KEYS_PREFIX);
         let start_revision = revision + 1;
         self.kv.watch(WatchRequest { range, start_revision }).await
     }
 
     async fn read(&self, consistency: Consistency) -> Result<i64, KvError> {
         let mut ring = KeyRing::default();
-        let mut pages = RangePages::new(&*self.kv, KeyRange::prefix(PREFIX), consistency);
+        let mut pages = RangePages::new(&*self.kv, KeyRange::prefix(TOKEN_KEYS_PREFIX), consistency);
         while let Some(page) = pages.next().await? {
             for kv in &page {
                 match self.open(kv) {
@@ -183,7 +194,7 @@ impl TokenKeys {
     }
 
     fn open(&self, kv: &KeyValue) -> Option<(String, SigningKey)> {
-        let id = std::str::from_utf8(kv.key.strip_prefix(PREFIX.as_bytes())?).ok()?;
+        let id = std::str::from_utf8(kv.key.strip_prefix(TOKEN_KEYS_PREFIX.as_bytes())?).ok()?;
         let stored = StoredKey::decode(kv.value.clone()).ok()?;
         let (_, document) = self.unsealed(id, &stored)?;
         let pair = key_pair(&document).ok()?;
@@ -193,44 +204,35 @@ impl TokenKeys {
         })
     }
 
-    /// Returns the document of a stored key, with the position of the key that opens it.
-    fn unsealed(&self, id: &str, stored: &StoredKey) -> Option<(usize, Vec<u8>)> {
-        self.sealing.iter().enumerate().find_map(|(position, sealing)| {
+    /// Returns the document of a stored key, with the secret that opens it.
+    fn unsealed(&self, id: &str, stored: &StoredKey) -> Option<(String, Vec<u8>)> {
+        self.secrets.all().into_iter().find_map(|secret| {
+            let sealing = sealing_key(&secret).ok()?;
             let nonce = Nonce::try_assume_unique_for_key(&stored.nonce).ok()?;
             let mut sealed = stored.sealed.clone();
             let document = sealing.open_in_place(nonce, Aad::from(id), &mut sealed).ok()?;
-            Some((position, document.to_vec()))
+            Some((secret, document.to_vec()))
         })
-    }
-
-    /// Seals new keys with the last secret from now on.
-    pub fn seal_with_last(&self) {
-        self.seals_with_last.store(true, Ordering::Relaxed);
-    }
-
-    /// Returns the position of the key that seals new ones.
-    fn sealing_position(&self) -> usize {
-        let last = self.sealing.len().saturating_sub(1);
-        if self.seals_with_last.load(Ordering::Relaxed) {
-            last
-        } else {
-            0
-        }
     }
 
     /// Seals all keys as if they were new, so that those that other secrets seal are not needed any more.
     pub async fn seal_again(&self) -> Result<(), TokenKeyError> {
-        let mut pages = RangePages::new(&*self.kv, KeyRange::prefix(PREFIX), Consistency::Linearizable);
+        let active = self.secrets.active().await?;
+        let mut pages = RangePages::new(
+            &*self.kv,
+            KeyRange::prefix(TOKEN_KEYS_PREFIX),
+            Consistency::Linearizable,
+        );
         while let Some(page) = pages.next().await? {
             for kv in page {
-                let id = kv.key.strip_prefix(PREFIX.as_bytes());
+                let id = kv.key.strip_prefix(TOKEN_KEYS_PREFIX.as_bytes());
                 let id = id.and_then(|id| std::str::from_utf8(id).ok());
                 let stored = StoredKey::decode(kv.value.clone()).ok();
                 let (Some(id), Some(stored)) = (id, stored) else {
                     continue;
                 };
                 let opened = self.unsealed(id, &stored);
-                let Some((_, document)) = opened.filter(|(position, _)| *position != self.sealing_position()) else {
+                let Some((_, document)) = opened.filter(|(secret, _)| *secret != active) else {
                     continue;
                 };
                 let unchanged = Compare {
@@ -238,7 +240,7 @@ impl TokenKeys {
                     result: CompareResult::Equal,
                     target: CompareTarget::ModRevision(kv.mod_revision),
                 };
-                let sealed = self.sealed(id, document, stored.signs_from)?;
+                let sealed = self.sealed(&active, id, document, stored.signs_from)?;
                 let txn = Txn {
                     compares: vec![unchanged],
                     success: vec![Op::put(kv.key.clone(), Bytes::from(sealed.encode_to_vec()))],
@@ -250,9 +252,14 @@ impl TokenKeys {
         Ok(())
     }
 
-    fn sealed(&self, id: &str, mut document: Vec<u8>, signs_from: i64) -> Result<StoredKey, TokenKeyError> {
-        let sealing = self.sealing.get(self.sealing_position());
-        let sealing = sealing.ok_or(TokenKeyError::Crypto("there is no secret"))?;
+    fn sealed(
+        &self,
+        secret: &str,
+        id: &str,
+        mut document: Vec<u8>,
+        signs_from: i64,
+    ) -> Result<StoredKey, TokenKeyError> {
+        let sealing = sealing_key(secret)?;
         let nonce: [u8; NONCE_LEN] = self.environment.bytes();
         sealing
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(id), &mut document)
@@ -301,10 +308,14 @@ impl TokenKeys {
     }
 
     async fn remove_all_but(&self, id: &str) -> Result<(), TokenKeyError> {
-        let mut pages = RangePages::new(&*self.kv, KeyRange::prefix(PREFIX), Consistency::Linearizable);
+        let mut pages = RangePages::new(
+            &*self.kv,
+            KeyRange::prefix(TOKEN_KEYS_PREFIX),
+            Consistency::Linearizable,
+        );
         let mut removed = Vec::new();
         while let Some(page) = pages.next().await? {
-            let is_kept = |key: &[u8]| key.strip_prefix(PREFIX.as_bytes()) == Some(id.as_bytes());
+            let is_kept = |key: &[u8]| key.strip_prefix(TOKEN_KEYS_PREFIX.as_bytes()) == Some(id.as_bytes());
             removed.extend(page.into_iter().map(|kv| kv.key).filter(|key| !is_kept(key)));
         }
         for key in removed {
@@ -321,17 +332,18 @@ impl TokenKeys {
 
     /// Stores a new key. With `only_first`, does nothing if there is a key.
     async fn store(&self, signs_from: i64, only_first: bool) -> Result<String, TokenKeyError> {
+        let active = self.secrets.active().await?;
         let failed = |_| TokenKeyError::Crypto("a key cannot be made");
         let random = SystemRandom::new();
         let document = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random).map_err(failed)?;
         let id = key_id(&key_pair(document.as_ref())?);
-        let stored = self.sealed(&id, document.as_ref().to_vec(), signs_from)?;
+        let stored = self.sealed(&active, &id, document.as_ref().to_vec(), signs_from)?;
         let none_exists = Compare {
-            range: KeyRange::prefix(PREFIX),
+            range: KeyRange::prefix(TOKEN_KEYS_PREFIX),
             result: CompareResult::Equal,
             target: CompareTarget::ModRevision(0),
         };
-        let key = Bytes::from(format!("{PREFIX}{id}"));
+        let key = Bytes::from(format!("{TOKEN_KEYS_PREFIX}{id}"));
         let txn = Txn {
             compares: if only_first { vec![none_exists] } else { Vec::new() },
             success: vec![Op::put(key, Bytes::from(stored.encode_to_vec()))],
@@ -551,7 +563,7 @@ mod tests {
     async fn every_server_verifies_until_the_key_is_revoked() {
         let (_, environment) = testing::manual();
         let kv: Arc<dyn Kv> = Arc::new(LocalKv::new());
-        let start = |secrets: &[&str]| TokenKeys::start(kv.clone(), secrets, environment.clone()).expect("keys");
+        let start = |secrets: &[&'static str]| TokenKeys::start(kv.clone(), secrets.to_vec(), environment.clone());
         let (one, two) = (start(&["old"]), start(&["old", "new"]));
         let token = one.sign(&claims("1")).await.expect("a token");
         assert_eq!(*two.verify(&token).await.expect("valid"), claims("1"));
@@ -565,7 +577,6 @@ mod tests {
             "it is published first"
         );
         assert!(one.verify(&token).await.is_ok());
-        two.seal_with_last();
         two.seal_again().await.expect("sealed");
         let one = start(&["new"]);
         assert!(
@@ -581,7 +592,7 @@ mod tests {
     #[tokio::test]
     async fn a_slow_read_does_not_bring_older_keys_back() {
         let (_, environment) = testing::manual();
-        let keys = TokenKeys::start(Arc::new(LocalKv::new()), &["secret"], environment).expect("keys");
+        let keys = TokenKeys::start(Arc::new(LocalKv::new()), vec!["secret"], environment);
         keys.ensure().await.expect("a key");
         keys.adopt(KeyRing::default());
         assert_eq!(keys.current().keys.len(), 1);
@@ -591,9 +602,9 @@ mod tests {
     async fn a_damaged_key_verifies_nothing_and_is_replaced() {
         let (_, environment) = testing::manual();
         let kv: Arc<dyn Kv> = Arc::new(LocalKv::new());
-        let start = || TokenKeys::start(kv.clone(), &["secret"], environment.clone()).expect("keys");
+        let start = || TokenKeys::start(kv.clone(), vec!["secret"], environment.clone());
         let token = start().sign(&claims("1")).await.expect("a token");
-        let key = format!("{PREFIX}{}", header_of(&token).expect("a header").kid);
+        let key = format!("{TOKEN_KEYS_PREFIX}{}", header_of(&token).expect("a header").kid);
         let damage = Txn {
             success: vec![Op::put(Bytes::from(key), Bytes::from_static(b"damaged"))],
             ..Txn::default()
@@ -611,8 +622,8 @@ mod tests {
     #[tokio::test]
     async fn changed_and_foreign_tokens_are_refused() {
         let (_, environment) = testing::manual();
-        let keys = TokenKeys::start(Arc::new(LocalKv::new()), &["secret"], environment.clone()).expect("keys");
-        let others = TokenKeys::start(Arc::new(LocalKv::new()), &["secret"], environment.clone()).expect("keys");
+        let keys = TokenKeys::start(Arc::new(LocalKv::new()), vec!["secret"], environment.clone());
+        let others = TokenKeys::start(Arc::new(LocalKv::new()), vec!["secret"], environment.clone());
         let token = keys.sign(&claims("1")).await.expect("a token");
         let foreign = others.sign(&claims("1")).await.expect("a token");
         let parts: Vec<&str> = token.split('.').collect();

@@ -43,7 +43,7 @@ use super::{Registry, Stored};
 use crate::{
     admission::{Decoded, ops_of},
     auth::{FieldManager, Peer, Permit, RawRequest, RequestPermit, Verb},
-    encryption::{DataKeys, EncryptedKv, testing::cluster_key},
+    encryption::{DataKeys, EncryptedKv, testing::cluster_keys},
     environment::testing::{ManualClock, manual},
     pki::Subject,
     registry::{ListRequest, ReadFrom, Selection},
@@ -66,7 +66,7 @@ impl Harness {
     async fn new() -> Self {
         let kv = Arc::new(LocalKv::new());
         let (clock, environment) = manual();
-        let data_keys = DataKeys::start(kv.clone(), cluster_key(), environment.clone());
+        let data_keys = DataKeys::start(kv.clone(), cluster_keys(), environment.clone());
         let registry = Registry::start(EncryptedKv::new(kv.clone(), data_keys.clone()), environment);
         registry.bootstrap().await.expect("the namespaces are created");
         Self {

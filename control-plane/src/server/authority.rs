@@ -13,7 +13,7 @@ use trireme_store::{
 
 use super::{Server, ServerError, directory::ServerDirectory};
 use crate::{
-    encryption::{AuthorityRotations, ClusterKey, Recovery},
+    encryption::{AuthorityRotations, ClusterKeys, Recovery},
     handlers::{HeldCertificates, server_steps},
     limits::AUTHORITY_CHECK_PERIOD,
     peers::ServerPeers,
@@ -40,8 +40,7 @@ pub(super) fn spawn(tasks: &mut JoinSet<Result<(), ServerError>>, server_dir: &S
         authorities: server.authorities.clone(),
         authority: server_dir.authority.clone(),
         rotation: server_dir.rotation.clone(),
-        cluster_key: server_dir.cluster_key.clone(),
-        token_keys: server.token_keys.clone(),
+        cluster_keys: server_dir.cluster_keys.clone(),
     };
     tasks.spawn(follower.run());
     let driver = Driver {
@@ -66,8 +65,7 @@ struct Follower {
     authority: Arc<CertificateAuthority>,
     /// The replacement in the directory.
     rotation: Option<Rotation>,
-    cluster_key: ClusterKey,
-    token_keys: Arc<TokenKeys>,
+    cluster_keys: ClusterKeys,
 }
 
 impl Follower {
@@ -92,7 +90,11 @@ impl Follower {
         let Some(recorded) = recorded.map_err(ApiError::from)? else {
             return Ok(());
         };
-        let next = recorded.rotation;
+        self.follow(recorded.rotation).await
+    }
+
+    /// Takes a step that this server's replica shows, unless it is over.
+    async fn follow(&mut self, next: Rotation) -> Result<(), StepError> {
         if !next.concerns(self.authority.digest()) {
             return Ok(());
         }
@@ -101,13 +103,23 @@ impl Follower {
             Some(present) => next.step <= present.step && next.new.digest() == present.new.digest(),
             None => next.step == RotationStep::Done && next.new.digest() == self.authority.digest(),
         };
-        if is_taken { Ok(()) } else { self.take(next) }
+        if is_taken {
+            return Ok(());
+        }
+        // A replica that replays the log shows finished replacements. Their steps would bring the dropped authority back.
+        if next.new.digest() == self.authority.digest() {
+            let latest = self.rotations.read(Consistency::Linearizable).await;
+            let latest = latest.map_err(ApiError::from)?.map(|latest| latest.rotation);
+            if !latest.is_some_and(|latest| latest.step == next.step && latest.new.digest() == next.new.digest()) {
+                return Ok(());
+            }
+        }
+        self.take(next)
     }
 
     fn take(&mut self, next: Rotation) -> Result<(), StepError> {
-        // It can be derived from the old authority only.
-        self.cluster_key.save(&self.directory, &next.new)?;
-        self.token_keys.seal_with_last();
+        // The first key can be derived from the old authority only.
+        self.cluster_keys.save(&self.directory, &next.new)?;
         next.save(&self.directory)?;
         tracing::info!(step = ?next.step, authority = %next.new.digest(), "replacing the certificate authority");
         if next.step == RotationStep::Done {
@@ -178,5 +190,41 @@ impl Driver {
             }
         };
         Ok(self.rotations.advance(&recorded, next, leadership).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trireme_store::LocalKv;
+
+    use super::*;
+    use crate::{encryption::testing::cluster_keys, environment::testing::manual};
+
+    #[tokio::test]
+    async fn a_finished_replacement_in_the_log_is_not_followed() {
+        let (directory, (_, environment)) = (tempfile::tempdir().expect("directory"), manual());
+        let create = |name: &str| Arc::new(CertificateAuthority::create(name, environment.timestamp()).expect("CA"));
+        let (old, new) = (create("a"), create("b"));
+        let rotations = AuthorityRotations::new(Arc::new(LocalKv::new()), cluster_keys(), environment.clone());
+        let mut follower = Follower {
+            directory: directory.path().to_owned(),
+            rotations: Arc::new(rotations),
+            authorities: Authorities::new(&new, None).expect("authorities"),
+            authority: new.clone(),
+            rotation: None,
+            cluster_keys: cluster_keys(),
+        };
+        let replayed = Rotation {
+            step: RotationStep::Issue,
+            old: old.clone(),
+            new: new.clone(),
+        };
+        follower.follow(replayed).await.expect("ignored");
+        assert!(!follower.authorities.present().trusts(old.digest()));
+
+        // A restored server goes on with a replacement that is under way.
+        assert!(follower.rotations.begin(old.clone(), new, None).await.expect("begun"));
+        follower.look().await.expect("followed");
+        assert!(follower.authorities.present().trusts(old.digest()));
     }
 }

@@ -25,7 +25,7 @@ use trireme_store::lock_in_time;
 
 use super::{ServerConfig, Start, admin_access::update_kubeconfig};
 use crate::{
-    encryption::ClusterKey,
+    encryption::ClusterKeys,
     environment::Environment,
     pki::{CertificateAuthority, CertificateSource, PkiError, Present, Profile, Rotation, admin_kubeconfig, files},
 };
@@ -87,7 +87,7 @@ pub(super) struct ServerDirectory {
     /// Replacement of the authority that is under way.
     pub rotation: Option<Rotation>,
     /// The key that seals keys in the store.
-    pub cluster_key: ClusterKey,
+    pub cluster_keys: ClusterKeys,
     /// The server's certificate, followed by the CA's, PEM.
     pub certificate_pem: String,
     /// The server's private key, PEM.
@@ -304,7 +304,7 @@ impl ServerDirectory {
     pub(super) fn make(
         directory: PathBuf,
         identity: ServerIdentity,
-        (authority, cluster_key): (CertificateAuthority, ClusterKey),
+        (authority, cluster_keys): (CertificateAuthority, ClusterKeys),
         environment: &Environment,
     ) -> Result<Self, ServerDirectoryError> {
         let issued = authority.issue_with_key(&identity.profile(), environment.bytes(), environment.timestamp())?;
@@ -313,7 +313,7 @@ impl ServerDirectory {
             identity,
             authority: Arc::new(authority),
             rotation: None,
-            cluster_key,
+            cluster_keys,
             certificate_pem: issued.certificate_pem,
             key_pem: issued.key_pem,
         };
@@ -339,7 +339,7 @@ impl ServerDirectory {
         Ok(Self {
             directory: directory.to_owned(),
             identity,
-            cluster_key: ClusterKey::load(&pki, &authority)?,
+            cluster_keys: ClusterKeys::load(&pki, &authority)?,
             authority: Arc::new(authority),
             rotation,
             certificate_pem: files::read_text(&pki.join(CERTIFICATE_FILE))?,
@@ -400,7 +400,7 @@ impl ServerDirectory {
         let server_dir = Self {
             directory: config.data_dir.clone(),
             identity,
-            cluster_key: ClusterKey::of(&authority),
+            cluster_keys: ClusterKeys::of(&authority),
             authority: Arc::new(authority),
             rotation: None,
             certificate_pem: issued.certificate_pem,
@@ -432,7 +432,7 @@ impl ServerDirectory {
             directory: config.data_dir.clone(),
             identity: addresses.identity(config, joined.cluster_id, joined.server_id, false),
             // A server of an older version sends none.
-            cluster_key: ClusterKey::parse(&joined.cluster_key).unwrap_or_else(|| ClusterKey::of(&authority)),
+            cluster_keys: ClusterKeys::parse(&joined.cluster_key).unwrap_or_else(|| ClusterKeys::of(&authority)),
             authority: Arc::new(authority),
             rotation: None,
             certificate_pem: joined.identity.cert_pem,
@@ -446,7 +446,7 @@ impl ServerDirectory {
         files::create_private_directory(&self.directory)?;
         let pki = pki_dir(&self.directory);
         self.authority.save(&pki)?;
-        self.cluster_key.save(&pki, &self.authority)?;
+        self.cluster_keys.save(&pki, &self.authority)?;
         self.save_certificate(&self.certificate_pem, &self.key_pem)?;
         self.new_admin_kubeconfig(environment)?.write(&self.kubeconfig_path())?;
         self.save_identity()

@@ -22,10 +22,10 @@ use super::{
 use crate::{
     backups::{BackupProblem, RestoreFrom, RestoredPoint},
     encryption::{
-        ClusterKey, DATA_KEYS_PREFIX, RECOVERY_RECORD, RecoveryError, RecoveryKey, RecoveryRecord, SEALED_PREFIXES,
+        ClusterKeys, DATA_KEYS_PREFIX, RECOVERY_RECORD, RecoveryError, RecoveryKeys, RecoveryRecord, SEALED_PREFIXES,
     },
     environment::Environment,
-    pki::{CertificateAuthority, PkiError, files::create_private_directory},
+    pki::{CertificateAuthority, PkiError, TOKEN_KEYS_PREFIX, files::create_private_directory},
 };
 
 /// Directory of an unfinished restore. It is inside the data directory, which can be a mount point.
@@ -50,7 +50,7 @@ pub struct Restore {
 #[derive(Debug, Clone)]
 pub enum OldKeys {
     /// The backup itself, which the recovery key opens.
-    Recovery(RecoveryKey),
+    Recovery(RecoveryKeys),
     /// A copy of a server's `pki` directory.
     Directory(PathBuf),
     /// The keys are lost. The new cluster has no Secrets.
@@ -94,7 +94,7 @@ pub enum ForceNewClusterError {
     #[error("this backup is of an older version and has no recovery key")]
     NoRecoveryKey,
     /// The directory contains the keys of another cluster.
-    #[error("the keys in {} are of another cluster than the backup", directory.display())]
+    #[error("the keys in {} are of another cluster than the backup, or were replaced before it", directory.display())]
     OtherCluster {
         /// The directory.
         directory: PathBuf,
@@ -144,10 +144,14 @@ pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster, R
         return Err(ForceNewClusterError::NotEmpty { data_dir });
     }
     let cluster_id = environment.uid();
-    let removed = match keys {
+    let mut removed = match keys {
         Some(OldKeys::Lost) => SEALED_PREFIXES.map(KeyRange::prefix).to_vec(),
         Some(OldKeys::Recovery(_) | OldKeys::Directory(_)) | None => Vec::new(),
     };
+    if new_authority {
+        // Tokens end together with the certificates.
+        removed.push(KeyRange::prefix(TOKEN_KEYS_PREFIX));
+    }
     let is_new = !data_dir.exists();
     create_private_directory(&data_dir)?;
     let unfinished = data_dir.join(UNFINISHED_DIR);
@@ -165,12 +169,12 @@ pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster, R
         let file = PathBuf::from(&point.backup);
         let (header, cluster) = restored.map_err(|source| ForceNewClusterError::Restore { file, source })?;
         let old = old_keys(keys, &Sealed::read(&store_dir)?)?;
-        let (authority, cluster_key) = match old {
+        let (authority, cluster_keys) = match old {
             Some(old) if !new_authority => old,
             old => {
                 let authority = CertificateAuthority::create(&cluster_id, environment.timestamp())?;
-                let cluster_key = old.map_or_else(|| ClusterKey::of(&authority), |(_, cluster_key)| cluster_key);
-                (authority, cluster_key)
+                let cluster_keys = old.map_or_else(|| ClusterKeys::of(&authority), |(_, cluster_keys)| cluster_keys);
+                (authority, cluster_keys)
             }
         };
         let identity = ServerIdentity {
@@ -184,7 +188,7 @@ pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster, R
             has_replica: true,
             joined_authority: None,
         };
-        ServerDirectory::make(unfinished.clone(), identity, (authority, cluster_key), &environment)?;
+        ServerDirectory::make(unfinished.clone(), identity, (authority, cluster_keys), &environment)?;
         put_in_place(&unfinished, &data_dir).map_err(|source| ForceNewClusterError::Io {
             doing: "make",
             path: data_dir.clone(),
@@ -206,7 +210,7 @@ pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster, R
 /// Parts of a restored state that only the old cluster's keys open.
 struct Sealed {
     record: Option<RecoveryRecord>,
-    has_data_keys: bool,
+    needs_keys: bool,
 }
 
 impl Sealed {
@@ -214,42 +218,44 @@ impl Sealed {
         let files = ServerFiles::open(store_dir)?;
         let state = files.state()?;
         let record = state.key(RECOVERY_RECORD.as_bytes())?;
+        let record = record.map(|kv| RecoveryRecord::read(kv.value));
+        let has_data_keys = !state.keys(DATA_KEYS_PREFIX.as_bytes(), 1)?.is_empty();
         Ok(Self {
-            record: record.map(|kv| RecoveryRecord::read(kv.value)),
-            has_data_keys: !state.keys(DATA_KEYS_PREFIX.as_bytes(), 1)?.is_empty(),
+            needs_keys: has_data_keys || record.as_ref().is_some_and(RecoveryRecord::has_replaced_keys),
+            record,
         })
     }
 }
 
 /// Returns the cluster key that belongs to a record; `None` without keys.
-pub(super) fn cluster_key_in(
+pub(super) fn cluster_keys_in(
     record: &RecoveryRecord,
     keys: Option<&OldKeys>,
-) -> Result<Option<ClusterKey>, ForceNewClusterError> {
+) -> Result<Option<ClusterKeys>, ForceNewClusterError> {
     let sealed = Sealed {
         record: Some(record.clone()),
-        has_data_keys: false,
+        needs_keys: false,
     };
-    Ok(old_keys(keys.cloned(), &sealed)?.map(|(_, cluster_key)| cluster_key))
+    Ok(old_keys(keys.cloned(), &sealed)?.map(|(_, cluster_keys)| cluster_keys))
 }
 
 /// Returns the old cluster's certificate authority and key; `None` if the new cluster needs neither.
 fn old_keys(
     keys: Option<OldKeys>,
     sealed: &Sealed,
-) -> Result<Option<(CertificateAuthority, ClusterKey)>, ForceNewClusterError> {
+) -> Result<Option<(CertificateAuthority, ClusterKeys)>, ForceNewClusterError> {
     match (keys, &sealed.record) {
         (Some(OldKeys::Recovery(key)), Some(record)) => Ok(Some(record.open(&key)?)),
         (Some(OldKeys::Recovery(_)), None) => Err(ForceNewClusterError::NoRecoveryKey),
         (Some(OldKeys::Directory(directory)), record) => {
             let authority = CertificateAuthority::load(&directory)?;
-            let cluster_key = ClusterKey::load(&directory, &authority)?;
-            if record.as_ref().is_some_and(|record| !record.is_of(&cluster_key)) {
+            let cluster_keys = ClusterKeys::load(&directory, &authority)?;
+            if record.as_ref().is_some_and(|record| !record.is_of(&cluster_keys)) {
                 return Err(ForceNewClusterError::OtherCluster { directory });
             }
-            Ok(Some((authority, cluster_key)))
+            Ok(Some((authority, cluster_keys)))
         }
-        (None, Some(record)) if sealed.has_data_keys => Err(ForceNewClusterError::KeyNeeded {
+        (None, Some(record)) if sealed.needs_keys => Err(ForceNewClusterError::KeyNeeded {
             key_id: record.key_id.clone(),
         }),
         (Some(OldKeys::Lost) | None, _) => Ok(None),

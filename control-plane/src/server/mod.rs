@@ -41,7 +41,7 @@ use crate::{
     audit::AuditLog,
     auth::{AuthenticationConfig, Authenticators},
     backups::BackupKeeper,
-    encryption::{self, AuthorityRotations, ClusterKey, DataKeys, EncryptedKv, Recovery},
+    encryption::{self, AuthorityRotations, DataKeys, EncryptedKv, Recovery, TokenSecrets},
     environment::Environment,
     handlers::{
         AccountTokens, DrillService, EndpointConnector, HeldCertificates, KeysService, cluster::ClusterService,
@@ -59,7 +59,7 @@ use crate::{
     page::{ConnectionExplainer, PageService},
     peers::{Connector, Partition, ServerList, ServerPeers},
     pki::{
-        Authorities, CertificateSource, IssuedCertificates, PkiError, TlsError, TokenKeyError, TokenKeys, TokenStore,
+        Authorities, CertificateSource, IssuedCertificates, PkiError, TlsError, TokenKeys, TokenStore,
         server_config_with,
     },
     recent_log::RecentLog,
@@ -165,9 +165,6 @@ pub enum ServerError {
     /// Error about keys or certificates.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The keys of service account tokens cannot be sealed.
-    #[error(transparent)]
-    TokenKeys(#[from] TokenKeyError),
     /// The replica cannot be opened.
     #[error("cannot open the store")]
     Store(#[from] OpenError),
@@ -239,7 +236,7 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
         (certificates.clone(), authorities.clone()),
         (audit, authenticators.clone()),
         environment.clone(),
-    )?;
+    );
     server.registry.set_initial_network(config.network.clone());
     let upgrader = upgrade::spawn(&mut tasks, &server_dir, &server, config.switcher.clone());
     let api_tls = listener_tls()?;
@@ -403,13 +400,13 @@ impl Server {
         (certificate, authorities): (Arc<CertificateSource>, Arc<Authorities>),
         (audit, authenticators): (Arc<AuditLog>, Arc<Authenticators>),
         environment: Environment,
-    ) -> Result<Self, ServerError> {
-        let data_keys = DataKeys::start(store.clone(), server_dir.cluster_key.clone(), environment.clone());
+    ) -> Self {
+        let data_keys = DataKeys::start(store.clone(), server_dir.cluster_keys.clone(), environment.clone());
         let kv: Arc<dyn Kv> = EncryptedKv::new(store.clone(), data_keys.clone());
         let recovery = Recovery::new(
             store.clone(),
             authorities.clone(),
-            server_dir.cluster_key.clone(),
+            server_dir.cluster_keys.clone(),
             environment.clone(),
         );
         let recovery = Arc::new(recovery);
@@ -420,14 +417,12 @@ impl Server {
             server_dir.directory(),
             environment.clone(),
         );
-        let rotations = AuthorityRotations::new(store.clone(), server_dir.cluster_key.clone(), environment.clone());
-        let cluster_secret = server_dir.cluster_key.to_text();
-        let secrets = [server_dir.authority.key_pem(), &cluster_secret];
-        let token_keys = TokenKeys::start(kv.clone(), &secrets, environment.clone())?;
-        if server_dir.rotation.is_some() || server_dir.cluster_key != ClusterKey::of(&server_dir.authority) {
-            // The authority was replaced, or is being replaced.
-            token_keys.seal_with_last();
-        }
+        let rotations = AuthorityRotations::new(store.clone(), server_dir.cluster_keys.clone(), environment.clone());
+        let secrets = TokenSecrets {
+            recovery: recovery.clone(),
+            authority: server_dir.authority.clone(),
+        };
+        let token_keys = TokenKeys::start(kv.clone(), secrets, environment.clone());
         let partition = connector.partition();
         let peers = Arc::new(ServerPeers::new(store.clone(), connector));
         let sessions = Arc::new(NodeSessions::default());
@@ -457,7 +452,7 @@ impl Server {
         let aggregated = AggregatedServers::new(services, authorities.clone(), environment.clone());
         let trusted = (token_keys.clone(), authenticators);
         let tokens = AccountTokens::new(kv.clone(), world.clone(), trusted, environment);
-        Ok(Self {
+        Self {
             registry,
             data_keys,
             recovery,
@@ -485,7 +480,7 @@ impl Server {
             peers,
             partition,
             audit,
-        })
+        }
     }
 
     fn cluster(&self, server_dir: &ServerDirectory) -> Arc<ClusterService> {
@@ -527,6 +522,7 @@ impl Server {
             self.tokens.clone(),
         );
         let keys = KeysService {
+            pki_dir: server_dir.pki_dir(),
             data_keys: self.data_keys.clone(),
             recovery: self.recovery.clone(),
             authorities: self.authorities.clone(),

@@ -5,10 +5,10 @@ use std::path::Path;
 use tokio_util::sync::CancellationToken;
 use trireme_store::{AsideState, kv::KeyRange};
 
-use super::force_new_cluster::{ForceNewClusterError, OldKeys, cluster_key_in};
+use super::force_new_cluster::{ForceNewClusterError, OldKeys, cluster_keys_in};
 use crate::{
     backups::{BackupObjects, BackupProblem, ProblemKind, RestoreFrom, RestoredPoint},
-    encryption::{RECOVERY_RECORD, RecoveryRecord},
+    encryption::{RECOVERY_RECORD, RecoveryKey, RecoveryRecord},
 };
 
 /// Restores the chosen state into `store_dir`. The caller removes `scratch`.
@@ -20,7 +20,7 @@ pub(super) async fn restore_state(
 ) -> Result<(AsideState, RestoredPoint), ForceNewClusterError> {
     let fetched = from.fetch(scratch).await?;
     let key = match fetched.record()? {
-        Some(record) => Some(cluster_key_in(&record, keys)?.ok_or_else(|| {
+        Some(record) => Some(cluster_keys_in(&record, keys)?.ok_or_else(|| {
             let id = &record.key_id;
             let cause = format!("this backup is encrypted as a whole, and the recovery key {id} is needed to open it");
             BackupProblem::new(ProblemKind::Invalid, cause, "pass --recovery-key FILE or --pki-dir DIR")
@@ -37,6 +37,11 @@ pub(super) async fn restore_state(
         file: fetched.path.clone(),
         source,
     })?;
+    // The log can continue with a later key than that of the backup.
+    let key = key.map(|key| match keys {
+        Some(OldKeys::Recovery(given)) => key.with(given.all().iter().map(RecoveryKey::cluster_key)),
+        Some(OldKeys::Directory(_) | OldKeys::Lost) | None => key,
+    });
     let point = fetched.replay(&mut state, key.as_ref()).await?;
     Ok((state, point))
 }
@@ -57,7 +62,7 @@ pub async fn read_backup(
     });
     found.map_err(BackupProblem::from)?;
     let key = match &record {
-        Some(record) => cluster_key_in(record, keys)?,
+        Some(record) => cluster_keys_in(record, keys)?,
         None => None,
     };
     let objects = BackupObjects::new(state, key.as_ref()).map_err(BackupProblem::from)?;

@@ -64,7 +64,7 @@ use crate::{
     aggregation::AggregatedServers,
     audit::AuditLog,
     auth::{AuthenticationConfig, Authenticators},
-    encryption::{ClusterKey, Recovery},
+    encryption::{ClusterKeys, Recovery},
     environment::Environment,
     handlers::{
         AccountTokens, EndpointConnector,
@@ -153,7 +153,7 @@ impl TestServer {
             &authorities,
             &environment,
         ));
-        let keys = TokenKeys::start(kv.clone(), &["secret"], environment.clone()).expect("keys");
+        let keys = TokenKeys::start(kv.clone(), vec!["secret"], environment.clone());
         let tokens = AccountTokens::new(kv.clone(), world.clone(), (keys, authenticators), environment.clone());
         let leader_contact = Arc::new(LeaderContact::default());
         let network = NetworkFeed::new();
@@ -264,16 +264,16 @@ fn cluster_service(
         peers: Arc::new(NoPeers),
         authorities: authorities.clone(),
         tokens: TokenStore::new(kv.clone(), environment.clone(), authorities.clone()),
-        token_keys: TokenKeys::start(kv.clone(), &["secret"], environment.clone()).expect("keys"),
+        token_keys: TokenKeys::start(kv.clone(), vec!["secret"], environment.clone()),
         recovery: Arc::new(Recovery::new(
             kv.clone(),
             authorities.clone(),
-            ClusterKey::of(&authorities.issuer()),
+            ClusterKeys::of(&authorities.issuer()),
             environment.clone(),
         )),
         backups: crate::backups::BackupRecords::new(
             kv.clone(),
-            ClusterKey::of(&authorities.issuer()),
+            ClusterKeys::of(&authorities.issuer()),
             environment.clone(),
         ),
         issued: Arc::new(IssuedCertificates::new(kv.clone(), environment.clone())),

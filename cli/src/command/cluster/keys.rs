@@ -7,11 +7,13 @@ use clap::Args;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use trireme_client::Link;
+use trireme_control_plane::encryption::{RecoveryKey, RecoveryKeys};
+use trireme_control_plane::environment::Environment;
 use trireme_proto::files::replace_file;
 use trireme_proto::v1::keys_client::KeysClient;
 use trireme_proto::v1::{
     Certificate, EncryptionKey, GetRecoveryKeyRequest, ListCertificatesRequest, ListEncryptionKeysRequest,
-    ListEncryptionKeysResponse, RotateEncryptionKeyRequest,
+    ListEncryptionKeysResponse, RotateClusterKeyRequest, RotateEncryptionKeyRequest,
 };
 
 use crate::exit::{Exit, Failure};
@@ -30,15 +32,60 @@ const KEY_FILE_MODE: u32 = 0o600;
   trireme cluster recovery-key
 
 Backups contain Secrets and the certificate authority only in encrypted form. `trireme cluster restore` needs this key to open
-them. Keep it apart from the backups. It stays the same, so fetch it once.")]
+them. Keep it apart from the backups. Only `trireme cluster rotate-keys --new-recovery-key` changes it. There is then a line
+for each key, so that one file opens all backups.")]
 pub(super) struct RecoveryKeyArgs {
     /// File to write; one with other content is not replaced (default: standard output)
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
 
+/// Flags of `cluster rotate-keys`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  trireme cluster rotate-keys
+  trireme cluster rotate-keys --new-recovery-key recovery.key
+
+Use --new-recovery-key if a server's disk or the recovery key was stolen, before `trireme cluster rotate-ca`. All servers must
+run. The file is written first, and opens earlier and later backups. If the command fails, run it again.")]
+pub(super) struct RotateKeysArgs {
+    /// Also replace the cluster key and the recovery key, and add the new recovery key to this file
+    #[arg(long, value_name = "FILE")]
+    new_recovery_key: Option<PathBuf>,
+}
+
+/// Replaces the keys of stored data.
+pub(super) async fn rotate(args: RotateKeysArgs, session: &Session) -> Result<()> {
+    if let Some(path) = &args.new_recovery_key {
+        rotate_cluster_key(path, session).await?;
+    }
+    rotate_data_key(session).await
+}
+
+/// Saves the new recovery key before the cluster uses it. So the file opens all backups, whenever this command ends.
+async fn rotate_cluster_key(path: &Path, session: &Session) -> Result<()> {
+    let (mut keys, new) = (
+        recovery_keys(session).await?,
+        RecoveryKey::random(&Environment::system()),
+    );
+    let request = &RotateClusterKeyRequest {
+        present_key_id: keys.newest().id(),
+        new_key: new.to_string(),
+    };
+    keys.add(new);
+    write_keys(path, &keys)?;
+    let call = |link: Link| async move { KeysClient::new(link.channel).rotate_cluster_key(request.clone()).await };
+    // A repeated call changes nothing, so it is retried like a read.
+    session.client.read(call).await?;
+    say(format!(
+        "New backups need the recovery key {} from now on. {} opens all backups; replace your other copies with it.",
+        keys.newest().id(),
+        path.display()
+    ))
+}
+
 /// Replaces the key that encrypts Secrets, and waits until all Secrets use the new one.
-pub(super) async fn rotate(session: &Session) -> Result<()> {
+async fn rotate_data_key(session: &Session) -> Result<()> {
     let call = |link: Link| async move {
         let request = RotateEncryptionKeyRequest {};
         KeysClient::new(link.channel).rotate_encryption_key(request).await
@@ -109,32 +156,47 @@ impl Progress {
     }
 }
 
-/// Prints the recovery key, or writes it to a file.
-pub(super) async fn recovery_key(args: RecoveryKeyArgs, session: &Session) -> Result<()> {
+async fn recovery_keys(session: &Session) -> Result<RecoveryKeys> {
     let call = |link: Link| async move {
         KeysClient::new(link.channel)
             .get_recovery_key(GetRecoveryKeyRequest {})
             .await
     };
-    let response = session.client.read(call).await?;
-    let text = response.key + "\n";
+    Ok(session.client.read(call).await?.key.parse()?)
+}
+
+/// Prints the recovery keys, or writes them to a file.
+pub(super) async fn recovery_key(args: RecoveryKeyArgs, session: &Session) -> Result<()> {
+    let keys = recovery_keys(session).await?;
     let Some(path) = args.output else {
-        return print(&text);
+        return print(&format!("{keys}\n"));
     };
-    write_key(&path, &text)?;
+    write_keys(&path, &keys)?;
     say(format!(
         "{} written; keep it apart from the backups, because it opens them",
         path.display()
     ))
 }
 
-/// Writes the recovery key, unless the file has other content.
-fn write_key(path: &Path, text: &str) -> Result<()> {
-    if path.is_file() && std::fs::read_to_string(path).map_or(true, |old| !old.is_empty() && old != text) {
-        return Err(Failure::new(Exit::Local, format!("{} exists already", path.display()))
-            .help("it may be the only key of another cluster's backups; choose another name, or remove the file")
-            .into());
+/// Adds recovery keys to a file, unless it has other content than keys of the same cluster. No key leaves the file.
+fn write_keys(path: &Path, keys: &RecoveryKeys) -> Result<()> {
+    if path.exists() && !path.is_file() {
+        let failure = Failure::new(Exit::Usage, format!("{} is not a regular file", path.display()));
+        return Err(failure.help("name a file that keeps the recovery key").into());
     }
+    let mut all = keys.clone();
+    if path.metadata().is_ok_and(|file| file.len() > 0) {
+        let old = std::fs::read_to_string(path).ok().and_then(|text| text.parse().ok());
+        let is_ours = |old: &RecoveryKeys| old.all().iter().any(|key| keys.all().contains(key));
+        all = old.filter(is_ours).ok_or_else(|| {
+            Failure::new(Exit::Local, format!("{} exists already", path.display()))
+                .help("it may be the only key of another cluster's backups; choose another name, or remove the file")
+        })?;
+        for key in keys.all() {
+            all.add(key.clone());
+        }
+    }
+    let text = format!("{all}\n");
     replace_file(path, text.as_bytes(), KEY_FILE_MODE).with_context(|| format!("cannot write {}", path.display()))
 }
 
@@ -219,21 +281,35 @@ mod tests {
         assert_eq!(Progress::of(&response), expected);
     }
 
+    fn random_keys<const N: usize>() -> [RecoveryKey; N] {
+        std::array::from_fn(|_| RecoveryKey::random(&Environment::system()))
+    }
+
+    #[test]
+    fn a_file_keeps_a_key_that_a_restored_cluster_does_not_know() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("recovery.key");
+        let [first, forgotten, new] = random_keys();
+        for later in [&forgotten, &new] {
+            write_keys(&path, &format!("{first}\n{later}").parse().unwrap()).unwrap();
+        }
+        let text = std::fs::read_to_string(&path).unwrap();
+        assert_eq!(text, format!("{first}\n{forgotten}\n{new}\n"));
+    }
+
     #[test]
     fn another_recovery_key_is_not_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("recovery.key");
-        write_key(&path, "ours\n").unwrap();
-        write_key(&path, "ours\n").unwrap();
-        assert_eq!(
-            Failure::of(&write_key(&path, "theirs\n").unwrap_err()).exit,
-            Exit::Local
-        );
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), "ours\n");
+        let [ours, theirs] = random_keys().map(RecoveryKeys::from);
+        write_keys(&path, &ours).unwrap();
+        write_keys(&path, &ours).unwrap();
+        assert_eq!(Failure::of(&write_keys(&path, &theirs).unwrap_err()).exit, Exit::Local);
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), format!("{ours}\n"));
         std::fs::write(&path, [0xff_u8]).unwrap();
-        assert!(write_key(&path, "ours\n").is_err(), "the file is not text");
+        assert!(write_keys(&path, &ours).is_err(), "the file is not text");
         std::fs::write(&path, "").unwrap();
-        write_key(&path, "ours\n").unwrap();
+        write_keys(&path, &ours).unwrap();
     }
 
     #[test]

@@ -104,7 +104,7 @@ impl ClusterService {
             certificate_pem,
             ca_certificate_pem: authority.certificate_pem().to_owned(),
             ca_key_pem: authority.key_pem().to_owned(),
-            cluster_key: self.recovery.cluster_key().to_text(),
+            cluster_key: self.recovery.cluster_keys().to_text(),
             server_id: id,
             ..self.welcome()
         })

@@ -2,13 +2,14 @@
 
 use tonic::{Request, Response, Status};
 use trireme_proto::v1::{
-    AuthorityAction, GetRecoveryKeyRequest, GetRecoveryKeyResponse, ListCertificatesRequest, ListCertificatesResponse,
-    ListEncryptionKeysRequest, ListEncryptionKeysResponse, RotateAuthorityRequest, RotateAuthorityResponse,
+    AddClusterKeyRequest, AddClusterKeyResponse, AuthorityAction, GetRecoveryKeyRequest, GetRecoveryKeyResponse,
+    ListCertificatesRequest, ListCertificatesResponse, ListEncryptionKeysRequest, ListEncryptionKeysResponse,
+    RotateAuthorityRequest, RotateAuthorityResponse, RotateClusterKeyRequest, RotateClusterKeyResponse,
     RotateEncryptionKeyRequest, RotateEncryptionKeyResponse,
     keys_server::{Keys, KeysServer},
 };
 
-use crate::{auth::caller_of, handlers::KeysService, status::ApiError};
+use crate::{auth::caller_of, encryption::ClusterKey, handlers::KeysService, status::ApiError};
 
 impl KeysService {
     /// Wraps the service for the router.
@@ -43,16 +44,36 @@ impl Keys for KeysService {
         request: Request<GetRecoveryKeyRequest>,
     ) -> Result<Response<GetRecoveryKeyResponse>, Status> {
         let caller = caller_of(&request)?;
-        let key = self.recovery.fetch().await.map_err(ApiError::from)?;
+        let keys = self.recovery.fetch().await.map_err(ApiError::from)?;
         tracing::info!(
             user = caller.user(),
-            key = key.id(),
+            key = keys.newest().id(),
             "an administrator fetched the recovery key"
         );
         Ok(Response::new(GetRecoveryKeyResponse {
-            key_id: key.id(),
-            key: key.to_string(),
+            key_id: keys.newest().id(),
+            key: keys.to_string(),
         }))
+    }
+
+    async fn rotate_cluster_key(
+        &self,
+        request: Request<RotateClusterKeyRequest>,
+    ) -> Result<Response<RotateClusterKeyResponse>, Status> {
+        caller_of(&request)?;
+        self.replace_cluster_key(request.get_ref()).await?;
+        Ok(Response::new(RotateClusterKeyResponse {}))
+    }
+
+    async fn add_cluster_key(
+        &self,
+        request: Request<AddClusterKeyRequest>,
+    ) -> Result<Response<AddClusterKeyResponse>, Status> {
+        caller_of(&request)?;
+        let key = ClusterKey::parse(&request.get_ref().key);
+        let key = key.ok_or_else(|| ApiError::bad_request("the cluster key is invalid"))?;
+        self.keep_cluster_key(key).await?;
+        Ok(Response::new(AddClusterKeyResponse {}))
     }
 
     async fn list_certificates(

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use jiff::Timestamp;
 use trireme_control_plane::backups::{BackupProblem, BackupSource, Bucket, ProblemKind, RestoreFrom, RestoredPoint};
-use trireme_control_plane::encryption::RecoveryKey;
+use trireme_control_plane::encryption::RecoveryKeys;
 use trireme_control_plane::environment::Environment;
 use trireme_control_plane::server::OldKeys;
 use trireme_proto::v1::{BackupBucket, BackupCredentials};
@@ -117,7 +117,7 @@ impl SourceArgs {
         let Some(path) = &self.recovery_key else {
             return Ok(self.pki_dir.clone().map(OldKeys::Directory));
         };
-        let key = read_text(path)?.parse::<RecoveryKey>().map_err(|error| {
+        let key = read_text(path)?.parse::<RecoveryKeys>().map_err(|error| {
             Failure::new(Exit::Invalid, format!("cannot use {}: {error}", path.display()))
                 .help("fetch the key again with `trireme cluster recovery-key`, if a server is left")
         })?;
