@@ -50,6 +50,9 @@ pub(crate) struct PodJournal {
     pub(crate) granted: Grants,
     /// Running containers that still have something else, by name.
     pub(crate) outdated: BTreeMap<String, Outdated>,
+    /// Handler of the sandbox's runtime class. Empty without a class.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) runtime_handler: String,
     /// Claims whose volumes are paths of the node, by the volume's name in the pod.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) local_claims: BTreeMap<String, LocalClaim>,

@@ -153,11 +153,15 @@ pub(crate) fn annotation_bytes(pod: &Pod) -> usize {
 /// Returns the handler of the pod's runtime class; empty for a pod without one.
 ///
 /// # Errors
-/// Fails while the class does not exist.
+/// Fails while the class does not exist. A sandbox keeps the handler with which it was made.
 pub(crate) fn runtime_handler(input: &Input<'_>, pod: &Pod) -> Result<String, ConfigProblem> {
     let name = spec_of(pod).runtime_class_name.as_deref().unwrap_or_default();
     if name.is_empty() {
         return Ok(String::new());
+    }
+    let recorded = &input.observed.journal.runtime_handler;
+    if !recorded.is_empty() && !input.observed.sandboxes.is_empty() {
+        return Ok(recorded.clone());
     }
     let class = input.references.runtime_classes.get(name);
     class

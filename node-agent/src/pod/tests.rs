@@ -1823,6 +1823,17 @@ fn a_pod_waits_for_its_runtime_class() {
         panic!("{:?}", world.plan().operation);
     };
     assert_eq!(config.runtime_handler, "gvisor");
+    // A container restarts without the class. A new sandbox needs it.
+    world.settle();
+    world.references.runtime_classes.clear();
+    world.exit("a", 1);
+    world.step();
+    let Some(Operation::RunContainer { sandbox, .. }) = world.plan().operation else {
+        panic!("{}", world.summary());
+    };
+    assert_eq!(sandbox.runtime_handler, "gvisor");
+    world.observed.sandboxes.clear();
+    assert!(world.plan().operation.is_none());
 }
 
 #[test]

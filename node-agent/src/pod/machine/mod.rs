@@ -237,6 +237,9 @@ impl<'a> Machine<'a> {
         self.journal.holds_volumes |= spec_of(pod).volumes.iter().any(is_empty_dir);
         self.journal.holds_volumes |= has_mounts || !of_pod(pod, self.input.identity, self.input.references).is_empty();
         claims::record(self.input, pod, &mut self.journal);
+        if let Ok(handler) = runtime_handler(self.input, pod) {
+            self.journal.runtime_handler = handler;
+        }
         if let Some(step) = self.volume_images_step(pod) {
             return step;
         }
