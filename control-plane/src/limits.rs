@@ -554,8 +554,8 @@ pub const QUOTA_COUNT_WAIT: Duration = Duration::from_secs(2);
 /// Interval at which such a write reads the quota again.
 pub const QUOTA_COUNT_POLL: Duration = Duration::from_millis(20);
 
-/// Number of metrics that are asked for at the same time.
-pub const AUTOSCALER_METRICS_CONCURRENT: usize = 16;
+/// Number of metrics that are asked for at the same time. Twice as many without a response fill a round.
+pub const AUTOSCALER_METRICS_CONCURRENT: usize = 32;
 
 /// Time for the response with one metric. Adapters ask other systems first. It leaves a part of the round to further metrics.
 pub const AUTOSCALER_METRIC_TIMEOUT: Duration = Duration::from_secs(15);
@@ -852,6 +852,8 @@ pub const LISTENING_GAP: Duration = Duration::from_secs(5);
 
 /// Delay of an assignment message, so that pods that are bound together share one.
 pub const ASSIGNMENTS_DEBOUNCE: Duration = Duration::from_millis(20);
+/// Time between two checks of the undecodable pods that a node keeps. Their removal wakes no stream.
+pub(crate) const UNREADABLE_PODS_PERIOD: Duration = Duration::from_secs(5);
 
 /// Maximum number of open calls of one node for its session, assignments, network state, status reports and programs. An agent needs
 /// about four, and more while the server has not noticed that its earlier connections are lost.

@@ -266,6 +266,15 @@ impl World {
         self.unreadable.contains(&(TypeKey::of(info), key.clone()))
     }
 
+    /// Returns the keys of the objects of a kind that cannot be decoded.
+    pub fn unreadable_keys<K: Kind>(&self) -> impl Iterator<Item = &ObjectKey> {
+        let of_kind = self
+            .unreadable
+            .iter()
+            .filter(|(kind, _)| *kind == TypeKey::of(&K::INFO));
+        of_kind.map(|(_, key)| key)
+    }
+
     /// True if the namespace contains an object that cannot be decoded.
     pub fn has_unreadable_in(&self, namespace: &str) -> bool {
         self.unreadable.iter().any(|(_, key)| key.namespace == namespace)

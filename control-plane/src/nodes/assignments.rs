@@ -5,7 +5,7 @@
 //! corrected by the next comparison.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
 };
 
@@ -46,12 +46,16 @@ pub(crate) type AssignedId = (AssignedKind, ObjectKey);
 pub(crate) struct AssignmentSet {
     revision: i64,
     objects: BTreeMap<AssignedId, Arc<dyn Object>>,
+    /// Pods that cannot be decoded, and that may be on the node.
+    unreadable_pods: BTreeSet<ObjectKey>,
 }
 
 /// The versions that a node has or is receiving. It keeps no object of the world alive (I9).
 #[derive(Default)]
 pub(crate) struct SentSet {
     records: BTreeMap<AssignedId, Record>,
+    /// Undecodable pods that the last full set has named.
+    unreadable_pods: BTreeSet<ObjectKey>,
 }
 
 struct Record {
@@ -89,7 +93,8 @@ pub(crate) struct Difference {
     pub(crate) revision: i64,
     /// New and changed objects. [`SentSet::object`] returns each when its turn comes.
     pub(crate) upserts: Vec<AssignedId>,
-    /// Objects that the node must delete.
+    /// Objects that the node must delete. A full set also names undecodable pods here, without a uid: the node leaves them
+    /// as they are until the next full set. Older agents ignore these entries.
     pub(crate) removals: Vec<AssignedRef>,
 }
 
@@ -147,7 +152,7 @@ impl AssignmentSet {
     pub(crate) fn empty(world: &World) -> Self {
         Self {
             revision: world.revision(),
-            objects: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
@@ -215,6 +220,11 @@ impl AssignmentSet {
         for volume in world.volumes_to_remove(node) {
             set.add_volume(world, AssignedKind::RemovedVolume, volume);
         }
+        let may_be_here = |key: &&ObjectKey| {
+            let known = world.get::<Pod>(key).and_then(|pod| pod.spec.as_ref());
+            known.is_none_or(|spec| spec.node_name.is_empty() || spec.node_name == node)
+        };
+        set.unreadable_pods = world.unreadable_keys::<Pod>().filter(may_be_here).cloned().collect();
         set.withhold_beyond(ASSIGNED_CONFIGURATION_BYTES);
         set
     }
@@ -336,6 +346,11 @@ impl SentSet {
         AssignmentSet::of_pods(world, node, pods, self)
     }
 
+    /// Returns the undecodable pods that the node leaves as they are.
+    pub(crate) fn unreadable_pods(&self) -> &BTreeSet<ObjectKey> {
+        &self.unreadable_pods
+    }
+
     /// True if the node has this volume. It keeps it while a pod uses it, so that containers restart after a change of its labels.
     fn has_volume(&self, volume: &PersistentVolume) -> bool {
         let meta = metadata_of(volume);
@@ -357,6 +372,16 @@ impl SentSet {
                     uid: record.uid.clone(),
                 });
             }
+        }
+        let complete = complete || !self.unreadable_pods.is_subset(&next.unreadable_pods);
+        if complete {
+            self.unreadable_pods = next.unreadable_pods;
+            removals.extend(self.unreadable_pods.iter().map(|key| AssignedRef {
+                kind: AssignedKind::Pod as i32,
+                namespace: key.namespace.clone(),
+                name: key.name.clone(),
+                uid: String::new(),
+            }));
         }
         let before = std::mem::take(&mut self.records);
         let mut upserts = Vec::new();
@@ -734,6 +759,7 @@ mod tests {
         let set_with = |names: &[&str], object: &Arc<dyn Object>| AssignmentSet {
             revision: 1,
             objects: names.iter().map(|name| (id(name), Arc::clone(object))).collect(),
+            ..AssignmentSet::default()
         };
         let (old, new, mut sent) = (secret("1"), secret("2"), SentSet::default());
         let difference = sent.advance_to(set_with(&["a", "b"], &old), true).expect("complete");
@@ -771,5 +797,22 @@ mod tests {
         set.advance_to(first, true);
         assert_eq!(told(&mut set, within(2_000)), None);
         assert_eq!(told(&mut set, within(4_000)), Some((vec!["b".to_owned()], Vec::new())));
+    }
+
+    #[test]
+    fn a_full_set_names_an_undecodable_pod_until_it_is_gone() {
+        let (mut world, mut sent) = (World::new(), SentSet::default());
+        let (info, key) = (&Pod::INFO, ObjectKey::new("default", "web"));
+        world.apply(Mutation::Unreadable { info, key: key.clone() }, 1);
+        let first = sent
+            .advance_to(AssignmentSet::of(&world, "n1"), true)
+            .expect("complete");
+        assert_eq!([&first.removals[0].name, &first.removals[0].uid], ["web", ""]);
+        assert_eq!(told(&mut sent, AssignmentSet::of(&world, "n1")), None);
+        world.apply(Mutation::Remove { info, key }, 2);
+        let next = sent
+            .advance_to(AssignmentSet::of(&world, "n1"), false)
+            .expect("changed");
+        assert!(next.complete && next.removals.is_empty());
     }
 }

@@ -1,7 +1,8 @@
 //! The node's assignments: its pods, the objects that they name, and the volumes that the node must remove.
 
 use crate::pod::References;
-use crate::session::AssignmentChange;
+use crate::runtime::PodIdentity;
+use crate::session::{AssignmentChange, Removal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -22,6 +23,8 @@ pub(in crate::agent) struct World {
     pub(in crate::agent) removed_volumes: BTreeMap<String, Arc<PersistentVolume>>,
     /// A complete set has arrived. Only then may pods that are not in it be stopped.
     pub(in crate::agent) is_complete: bool,
+    /// Namespaces and names of pods that the last complete set lacks because the server cannot decode them.
+    unreadable_pods: BTreeSet<(String, String)>,
 }
 
 /// Objects affected by a change.
@@ -58,7 +61,7 @@ impl World {
         if change.complete {
             self.is_complete = true;
             touched.pods.extend(self.pods.keys().cloned());
-            self.pods.clear();
+            self.keep_only_unreadable(&change.removals);
             for (namespace, _) in references.config_maps.keys().chain(references.secrets.keys()) {
                 touched.namespaces.insert(namespace.clone());
             }
@@ -169,6 +172,23 @@ impl World {
         touched
     }
 
+    /// Drops the pods before a complete set. That set names undecodable pods by removals without a uid.
+    fn keep_only_unreadable(&mut self, removals: &[Removal]) {
+        self.unreadable_pods = removals
+            .iter()
+            .filter(|removal| removal.kind == AssignedKind::Pod && removal.uid.is_empty())
+            .map(|removal| (removal.namespace.clone(), removal.name.clone()))
+            .collect();
+        self.pods
+            .retain(|_, pod| self.unreadable_pods.contains(&key(pod.metadata.as_ref())));
+    }
+
+    /// Returns true if the server cannot decode the pod of this name. The objects that it names may be missing, too.
+    pub(in crate::agent) fn is_unreadable(&self, pod: &PodIdentity) -> bool {
+        self.unreadable_pods
+            .contains(&(pod.namespace.clone(), pod.name.clone()))
+    }
+
     /// Returns the namespaces of all pods.
     fn namespaces(&self) -> BTreeSet<String> {
         let pods = self.pods.values();
@@ -189,7 +209,6 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::Removal;
     use trireme_proto::api::core::v1::ConfigMap;
 
     fn meta(name: &str, uid: &str) -> Option<ObjectMeta> {
@@ -262,5 +281,24 @@ mod tests {
         assert!(world.apply(change).namespaces.contains("default"));
         assert_eq!((former.strong_count(), of_operation.borrow().config_maps.len()), (0, 1));
         assert_eq!(world.references.config_maps.len(), 1);
+    }
+
+    #[test]
+    fn a_pod_stays_while_the_server_cannot_decode_it() {
+        let mut world = World::default();
+        world.apply(pods(true, &["a", "b"]));
+        let identity = crate::agent::driver::identity_of(&world.pods["a"]);
+        let mut change = pods(true, &[]);
+        change.removals.push(Removal {
+            kind: AssignedKind::Pod,
+            namespace: "default".to_owned(),
+            name: "a".to_owned(),
+            uid: String::new(),
+        });
+        world.apply(change);
+        assert_eq!(world.pods.keys().collect::<Vec<_>>(), ["a"]);
+        assert!(world.is_unreadable(&identity));
+        world.apply(pods(true, &[]));
+        assert!(world.pods.is_empty() && !world.is_unreadable(&identity));
     }
 }

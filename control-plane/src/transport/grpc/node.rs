@@ -59,7 +59,7 @@ use crate::{
     limits::{
         AGENT_VERSION_LOGGED_CHARS, ASSIGNMENTS_DEBOUNCE, FEED_MESSAGE_BYTES, NODE_HEARTBEAT_PERIOD,
         NODE_MESSAGE_MAX_BYTES, OPEN_REQUEST_BYTES, REPORTED_VOLUMES_MAX, SESSION_COMMANDS_IN_FLIGHT,
-        STATUS_REPORTS_CONCURRENT, STATUS_REPORTS_CONCURRENT_BYTES,
+        STATUS_REPORTS_CONCURRENT, STATUS_REPORTS_CONCURRENT_BYTES, UNREADABLE_PODS_PERIOD,
     },
     nodes::{
         access::name_in,
@@ -739,6 +739,7 @@ impl NodeAgentService {
             }
             tokio::select! {
                 () = changed => {}
+                () = tokio::time::sleep(UNREADABLE_PODS_PERIOD), if !sent.unreadable_pods().is_empty() => {}
                 () = self.leader_contact.lost() => {
                     return Err(ApiError::unavailable("this server cannot reach the leader"));
                 }
@@ -764,7 +765,8 @@ impl NodeAgentService {
             let Some(object) = sent.object(&id, &mut *current) else {
                 continue;
             };
-            let Some((assigned, version)) = self.assigned(id.0, &*object).await? else {
+            let is_required = difference.complete && !sent.unreadable_pods().contains(&id.1);
+            let Some((assigned, version)) = self.assigned(id.0, &*object, is_required).await? else {
                 continue;
             };
             let origin = Origin {
@@ -814,9 +816,13 @@ impl NodeAgentService {
         &self,
         kind: AssignedKind,
         object: &dyn Object,
+        is_required: bool,
     ) -> Result<Option<(AssignedObject, Option<Revision>)>, ApiError> {
         let whole = match kind {
-            AssignedKind::Pod => self.whole_pod(object).await?.map(|(pod, version)| (pod, Some(version))),
+            AssignedKind::Pod => self
+                .whole_pod(object, is_required)
+                .await?
+                .map(|(pod, version)| (pod, Some(version))),
             AssignedKind::ConfigMap
             | AssignedKind::Secret
             | AssignedKind::PersistentVolume
@@ -833,8 +839,9 @@ impl NodeAgentService {
     }
 
     /// Reads the stored pod for an excerpt and its revision, possibly in a newer version. `None` if the pod is gone, cannot be
-    /// decoded, or was replaced by another with the same name.
-    async fn whole_pod(&self, excerpt: &dyn Object) -> Result<Option<(Bytes, Revision)>, ApiError> {
+    /// decoded, or was replaced by another with the same name. Fails for an undecodable pod that `is_required`: the node would
+    /// stop it.
+    async fn whole_pod(&self, excerpt: &dyn Object, is_required: bool) -> Result<Option<(Bytes, Revision)>, ApiError> {
         let permit = Permit::system("assignments", None);
         let (ops, key) = (excerpt.ops(), excerpt.key());
         let stored = match self.registry.get(&permit, ops, &key, ReadFrom::Anything).await {
@@ -845,6 +852,9 @@ impl NodeAgentService {
             Ok(pod) => pod,
             Err(error) => {
                 tracing::error!(pod = %key, %error, "cannot decode a pod; its node does not receive it");
+                if is_required {
+                    return Err(ApiError::unavailable("a pod of the node has become undecodable; retry"));
+                }
                 return Ok(None);
             }
         };

@@ -5,7 +5,7 @@ use crate::agent::pods::{Busy, PodState};
 use crate::events;
 use crate::limits;
 use crate::operations::Order;
-use crate::pod::{Input, Operation, Plan, Scope, machine, resize};
+use crate::pod::{Goal, Input, Operation, Plan, Scope, machine, resize};
 use crate::session::reporter::Reporter;
 use crate::time::{Now, Tick};
 use std::collections::BTreeMap;
@@ -91,11 +91,14 @@ impl Driver {
         state.is_dirty = false;
         state.adopt_probes(now);
         state.observed.busy = state.busy.keys().cloned().collect();
-        let goal = state.goal(is_complete);
+        let is_unreadable = !state.observed.journal.is_static && self.world.is_unreadable(&state.identity);
+        let goal = state.goal(is_complete && (state.pod.is_some() || !is_unreadable));
+        // An update without the pod's ConfigMaps and Secrets would empty its optional volumes.
+        let is_left_alone = is_unreadable && matches!(goal, Goal::Run) && state.observed.ended_by_node.is_none();
         let plan = machine::plan(&Input {
             identity: &state.identity,
             // Before the first complete assignment set, a pod known only to the runtime is observed but not stopped.
-            pod: state.pod.as_deref(),
+            pod: state.pod.as_deref().filter(|_| !is_left_alone),
             goal,
             references: &self.world.references,
             node: &self.context.node,
