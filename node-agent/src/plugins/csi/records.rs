@@ -98,8 +98,15 @@ impl Records {
             is_block: volume.is_block,
         };
         let of_pod = self.published.get(uid);
-        if of_pod.and_then(|volumes| volumes.get(&volume.name)) == Some(&record) {
+        let known = of_pod.and_then(|volumes| volumes.get(&volume.name));
+        if known == Some(&record) {
             return Ok(false);
+        }
+        // Both would be one directory, and the first would never be unmounted.
+        if known.is_some_and(|known| known.staged() != record.staged()) {
+            return Err(io::Error::other(
+                "the pod has another CSI volume of this name; rename its inline volume, or recreate the pod",
+            ));
         }
         write_record(&self.directory_of(uid, &volume.name)?, &record)?;
         let of_pod = self.published.entry(uid.to_owned()).or_default();
@@ -225,6 +232,11 @@ fn write_record(directory: &Path, record: &impl Serialize) -> io::Result<()> {
 
 /// Removes a record and its directory. Never removes data: if a driver has left something there, this fails.
 fn remove_record(directory: &Path) -> io::Result<()> {
+    // A killed agent leaves the temporary file of a record.
+    let temporary = format!("{FILE_NAME}.");
+    for name in names_in(directory).iter().filter(|name| name.starts_with(&temporary)) {
+        std::fs::remove_file(directory.join(name))?;
+    }
     if let Some(left) = names_in(directory).into_iter().find(|name| name != FILE_NAME) {
         let message = format!("{} is still there", directory.join(left).display());
         return Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, message));
@@ -294,5 +306,25 @@ mod tests {
         assert!(records.remove_published("a", "pvc-1").is_err());
         assert!(file.exists());
         assert_eq!(Records::read(&directory).of_pod("a").len(), 1, "it is tried again");
+    }
+
+    #[test]
+    fn a_volume_does_not_take_the_directory_of_another() {
+        let root = tempfile::tempdir().unwrap();
+        let mut records = Records::read(&KubeletDirectory::new(root.path().to_owned()));
+        records.add_published("a", &volume("data", "v1")).unwrap();
+        records.add_published("a", &volume("data", "csi-2")).unwrap_err();
+        assert_eq!(records.of_pod("a")[0].handle, "v1");
+    }
+
+    #[test]
+    fn a_half_written_record_does_not_hold_the_volume() {
+        let root = tempfile::tempdir().unwrap();
+        let mut records = Records::read(&KubeletDirectory::new(root.path().to_owned()));
+        records.add_published("a", &volume("data", "v1")).unwrap();
+        let directory = records.directory_of("a", "data").unwrap();
+        std::fs::write(directory.join("vol_data.json.17.new"), "{").unwrap();
+        records.remove_published("a", "data").unwrap();
+        assert!(records.names_on_node().is_empty());
     }
 }
