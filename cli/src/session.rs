@@ -13,6 +13,7 @@ use crate::error_id::ErrorId;
 use crate::exit::{Exit, Failure};
 use crate::kinds_cache::KindsCache;
 use crate::limits;
+use crate::local::{trust, up::DEFAULT_DATA_DIR};
 use crate::object::Object;
 use crate::resolve::Discovery;
 use crate::resources::Resources;
@@ -285,6 +286,9 @@ pub(crate) fn kubeconfig_files(named: Option<&str>) -> Result<Vec<PathBuf>, Fail
         .map(PathBuf::from)
         .chain(home)
         .find(|path| path.exists());
+    if let Some(path) = found.as_ref().filter(|path| path.starts_with(DEFAULT_DATA_DIR)) {
+        trust::check_kubeconfig(path)?;
+    }
     found.map(|path| vec![path]).ok_or_else(|| {
         Failure::new(
             Exit::Local,

@@ -28,6 +28,9 @@ pub(crate) struct Layout {
 impl Layout {
     /// Uses the given directory.
     pub(crate) fn new(root: &Path) -> Result<Self> {
+        if root == Path::new(super::up::DEFAULT_DATA_DIR) {
+            super::trust::check_directory(root)?;
+        }
         let root = std::path::absolute(root).with_context(|| format!("{} is not a valid path", root.display()))?;
         Ok(Self { root })
     }
