@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -145,6 +145,10 @@ impl Proxy {
         {
             return plain(StatusCode::FORBIDDEN, "Forbidden\n");
         }
+        if !self.args.disable_filter && is_from_other_site(request.headers()) {
+            let message = "another site made the browser send this request; type the address instead\n";
+            return plain(StatusCode::FORBIDDEN, message);
+        }
         if let (Some(folder), Some(file)) = (&self.args.www, path.strip_prefix(&self.args.www_prefix)) {
             return file_response(folder, file);
         }
@@ -160,6 +164,22 @@ impl Proxy {
             Err(error) => plain(StatusCode::BAD_GATEWAY, &format!("{}\n", Failure::of(&error).message)),
         }
     }
+}
+
+/// Returns true if a page of another origin made a browser send the request. Links count, because they can open a pod's scripts here.
+fn is_from_other_site(headers: &HeaderMap) -> bool {
+    let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    if let Some(site) = text("sec-fetch-site") {
+        return !matches!(site, "none" | "same-origin");
+    }
+    // A browser's WebSocket may have only `Origin`. Libraries send any value there.
+    let is_browser = text("user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"));
+    let is_own = |origin: &str| {
+        origin
+            .split_once("://")
+            .is_some_and(|(_, host)| Some(host) == text("host"))
+    };
+    is_browser && !text("origin").is_none_or(is_own)
 }
 
 impl ProxyArgs {
@@ -253,6 +273,28 @@ mod tests {
             ("POST", "/trireme.v1.Resources/OpenStream", "localhost", false),
         ] {
             assert_eq!(args.accepts(method, path, host), expected, "{host} {path}");
+        }
+    }
+
+    #[test]
+    fn pages_of_other_sites_are_refused() {
+        const BROWSER: (&str, &str) = ("user-agent", "Mozilla/5.0");
+        for (lines, expected) in [
+            (&[("origin", "http://library")][..], false),
+            (&[BROWSER], false),
+            (&[BROWSER, ("sec-fetch-site", "none")], false),
+            (&[BROWSER, ("sec-fetch-site", "same-origin")], false),
+            (&[BROWSER, ("origin", "http://localhost:8001")], false),
+            (&[BROWSER, ("sec-fetch-site", "cross-site")], true),
+            (&[BROWSER, ("sec-fetch-site", "same-site")], true),
+            (&[BROWSER, ("origin", "http://localhost:8080")], true),
+            (&[BROWSER, ("origin", "null")], true),
+        ] {
+            let mut headers = HeaderMap::new();
+            for (name, value) in lines.iter().chain(&[("host", "localhost:8001")]) {
+                headers.insert(*name, HeaderValue::from_static(value));
+            }
+            assert_eq!(is_from_other_site(&headers), expected, "{lines:?}");
         }
     }
 
