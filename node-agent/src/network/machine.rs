@@ -104,6 +104,7 @@ struct ListeningSocket<'a> {
     /// Address as [`in_memory`].
     address: &'a str,
     port: u16,
+    user: u32,
     inode: u64,
 }
 
@@ -114,6 +115,7 @@ fn listening_sockets<'a>(table: &'a str, state: &'static str) -> impl Iterator<I
         (*fields.get(3)? == state).then_some(ListeningSocket {
             address,
             port: u16::from_str_radix(port, 16).ok()?,
+            user: fields.get(7).and_then(|user| user.parse().ok()).unwrap_or(0),
             inode: fields.get(9).and_then(|inode| inode.parse().ok()).unwrap_or(0),
         })
     })
@@ -134,9 +136,12 @@ fn in_memory(address: IpAddr) -> String {
 /// Listening ports in a table of the kernel.
 fn listening(table: &str, address: IpAddr, state: &'static str) -> impl Iterator<Item = u16> {
     let own = in_memory(address);
+    let trusted = [0, nix::unistd::geteuid().as_raw()];
     let is_met = move |socket: &ListeningSocket<'_>| {
         let is_everywhere = socket.address.bytes().all(|digit| digit == b'0');
-        is_everywhere || socket.address == own
+        // Any user can listen on a service's node port, and would get its clients.
+        let counts = trusted.contains(&socket.user) || !NODE_PORTS.contains(&socket.port);
+        counts && (is_everywhere || socket.address == own)
     };
     listening_sockets(table, state).filter(is_met).map(|socket| socket.port)
 }
@@ -259,6 +264,15 @@ mod tests {
             1: 00000000000000000000000000000000:0017 00000000000000000000000000000000:0000 01 00000000\n";
         let found: Vec<u16> = listening(table, "192.0.2.1".parse().unwrap(), LISTENING).collect();
         assert_eq!(found, [22], "open at every address, and listening");
+    }
+
+    #[test]
+    fn other_users_cannot_take_a_node_port() {
+        for (port, user, expected) in [(30_080, 0, 1), (30_080, 54_321, 0), (5_432, 54_321, 1)] {
+            let table = format!("sl\n0: 00000000:{port:04X} 00000000:0000 0A 0:0 0:0 0 {user} 0 7\n");
+            let found = listening(&table, "192.0.2.1".parse().unwrap(), LISTENING);
+            assert_eq!(found.count(), expected, "{port} {user}");
+        }
     }
 
     #[test]
