@@ -38,6 +38,8 @@ const SYNC_MARKER_FILE: &str = "synced-layers.json";
 const BUNDLES: &str = "io.containerd.runtime.v2.task/k8s.io";
 /// Directory of the pods' network namespaces in containerd's state.
 const NETWORK_NAMESPACES: &str = "io.containerd.grpc.v1.cri/netns";
+/// Directories in containerd's state with the pods' shared memory and pipes.
+const PRIVATE_STATE: [&str; 2] = ["io.containerd.grpc.v1.cri", "io.containerd.sandbox.controller.v1.shim"];
 /// OCI runtimes, in order of preference.
 const OCI_RUNTIMES: [&str; 2] = ["runc", "crun"];
 
@@ -513,6 +515,10 @@ fn configuration(config: &ContainerdConfig) -> Result<String, ContainerdError> {
         path: config.run_directory.clone(),
         source,
     })?;
+    close_state(&config.state()).map_err(|source| ContainerdError::Write {
+        path: config.state(),
+        source,
+    })?;
     let mut handlers = vec![Handler {
         name: DEFAULT_HANDLER,
         program: oci_runtime,
@@ -552,6 +558,15 @@ fn make_passable(run_directory: &Path, shared: &Path) -> std::io::Result<()> {
         std::fs::set_permissions(directory, std::fs::Permissions::from_mode(mode))?;
     }
     Ok(())
+}
+
+/// Keeps other users from the pods' files in containerd's state, which old versions leave open (CVE-2024-25621).
+fn close_state(state: &Path) -> std::io::Result<()> {
+    for directory in PRIVATE_STATE.map(|name| state.join(name)) {
+        make_private_directory(&directory)?;
+        std::fs::set_permissions(directory, std::fs::Permissions::from_mode(0o700))?;
+    }
+    std::fs::set_permissions(state, std::fs::Permissions::from_mode(0o711))
 }
 
 fn daemon_configuration(config: &ContainerdConfig, handlers: &[Handler]) -> String {
@@ -711,6 +726,16 @@ mod tests {
         assert_eq!(modes(), [0o700, 0o711]);
         make_passable(&own, &shared).unwrap();
         assert_eq!(modes(), [0o711, 0o711]);
+    }
+
+    #[test]
+    fn other_users_do_not_reach_the_shared_memory_of_pods() {
+        let state = tempfile::tempdir().unwrap();
+        let [present, missing] = PRIVATE_STATE.map(|name| state.path().join(name));
+        std::fs::create_dir(&present).unwrap();
+        close_state(state.path()).unwrap();
+        let modes = [state.path(), &present, &missing].map(|path| path.metadata().unwrap().mode() & 0o777);
+        assert_eq!(modes, [0o711, 0o700, 0o700]);
     }
 
     #[test]
