@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -21,8 +21,8 @@ use crate::pods;
 use crate::resolve::reference;
 use crate::session::Session;
 
-/// Permission bits that are copied from a container.
-const MODE_MASK: u32 = 0o777;
+/// Permission bits that are copied from a container. Other users of this machine get no right to write.
+const MODE_MASK: u32 = 0o755;
 /// Longest error output of `tar` that is shown, in bytes.
 const ERRORS_MAX_BYTES: usize = 4 << 10;
 
@@ -364,7 +364,13 @@ fn unpack(archive: impl Read, prefix: &Path, target: &Path) -> io::Result<Vec<Pa
             if let Some(parent) = place.parent() {
                 std::fs::create_dir_all(parent)?;
             }
-            let mut file = File::create(&place)?;
+            // Another user who opens a private file now could read it after its mode is set.
+            let mut file = File::options()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(&place)?;
             io::copy(&mut entry, &mut file)?;
             let mode = entry.header().mode()? & MODE_MASK;
             file.set_permissions(std::fs::Permissions::from_mode(mode))?;
@@ -421,7 +427,7 @@ mod tests {
         let source = directory.path().join("source");
         std::fs::create_dir_all(source.join("below")).unwrap();
         std::fs::write(source.join("below/run"), "text").unwrap();
-        std::fs::set_permissions(source.join("below/run"), std::fs::Permissions::from_mode(0o750)).unwrap();
+        std::fs::set_permissions(source.join("below/run"), std::fs::Permissions::from_mode(0o772)).unwrap();
         std::os::unix::fs::symlink("/etc", source.join("link")).unwrap();
         let mut archive = Vec::new();
         File::create(source.join("holes")).unwrap().set_len(1 << 20).unwrap();
@@ -434,7 +440,7 @@ mod tests {
         assert_eq!(links, [PathBuf::from("var/data/link")]);
         let copied = target.join("below/run");
         assert_eq!(std::fs::read_to_string(&copied).unwrap(), "text");
-        assert_eq!(copied.metadata().unwrap().permissions().mode() & MODE_MASK, 0o750);
+        assert_eq!(copied.metadata().unwrap().permissions().mode() & 0o777, 0o750);
         assert!(!target.join("link").exists());
 
         // A single file goes into an existing directory.

@@ -41,7 +41,8 @@ const COMMANDS: [(&str, &str); 10] = [
     ),
     (
         "services.txt",
-        "systemctl status trireme-server trireme-agent --no-pager --lines 0",
+        "systemctl show trireme-server trireme-agent --no-pager --property \
+         Id,LoadState,UnitFileState,DropInPaths,ActiveState,SubState,StateChangeTimestamp,StatusText,Result,NRestarts,MemoryCurrent",
     ),
 ];
 
