@@ -2,7 +2,7 @@
 
 use trireme_proto::api::{
     core::v1::{PersistentVolume, PersistentVolumeClaim},
-    meta::v1::Time,
+    meta::v1::{Quantity, Time},
     storage::v1::StorageClass,
 };
 
@@ -29,6 +29,9 @@ const PROVISIONER_ANNOTATIONS: [&str; 2] = [
     "volume.beta.kubernetes.io/storage-provisioner",
 ];
 
+/// Annotation of a volume that has grown, with the size that its file system still has.
+pub(super) const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
+
 /// Condition of a claim that cannot get a volume as the cluster is now. Kubernetes has only events for that.
 pub(super) const BINDING_FAILURE: &str = "BindingFailure";
 
@@ -47,6 +50,11 @@ pub(super) fn reconcile(world: &World, claim: &PersistentVolumeClaim, now: Time)
         pass.find();
     }
     pass.outcome
+}
+
+fn size_before_resize(volume: &PersistentVolume) -> Option<Quantity> {
+    let string = metadata_of(volume).annotations.get(PRE_RESIZE_CAPACITY)?.clone();
+    Some(Quantity { string }).filter(|size| size.amount().is_ok_and(|amount| !amount.is_negative()))
 }
 
 struct Pass<'w> {
@@ -89,13 +97,15 @@ impl<'w> Pass<'w> {
     /// Binds a free volume to a claim that says it had it. Users can write that annotation, so only the phase proves it.
     fn bind_again(&mut self, volume: &PersistentVolume) {
         let is_proven = self.claim.status.as_ref().is_some_and(|status| status.phase == "Bound");
-        match matching::mismatch(volume, self.claim).filter(|_| !is_proven) {
+        // The claim can have grown since the volume's manifest was saved. A forged one gains nothing from a smaller volume.
+        let mut of_any_size = self.claim.clone();
+        of_any_size.spec.get_or_insert_default().resources = None;
+        match matching::mismatch(volume, &of_any_size).filter(|_| !is_proven) {
             Some(why) => {
                 let name = &metadata_of(volume).name;
-                self.lose(
-                    "VolumeMismatch",
-                    &format!("Cannot bind to requested volume {name:?}: {why}"),
-                );
+                let message = format!("Cannot bind to requested volume {name:?}: {why}");
+                self.fail(EventType::Warning, "VolumeMismatch", message);
+                self.set_status("Lost", None);
             }
             None => self.bind(volume),
         }
@@ -313,6 +323,9 @@ impl<'w> Pass<'w> {
                 status.access_modes.clone_from(&spec.access_modes);
                 if becomes_bound {
                     status.capacity.clone_from(&spec.capacity);
+                    if let Some(size) = volume.and_then(size_before_resize) {
+                        status.capacity.insert("storage".to_owned(), size);
+                    }
                     let attributes = &mut status.current_volume_attributes_class_name;
                     attributes.clone_from(&spec.volume_attributes_class_name);
                 }

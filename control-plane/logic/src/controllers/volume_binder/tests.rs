@@ -9,7 +9,7 @@ use trireme_proto::{
     json::decode_value,
 };
 
-use super::claim::BINDING_FAILURE;
+use super::claim::{BINDING_FAILURE, PRE_RESIZE_CAPACITY};
 use crate::{
     controllers::garbage_collector::FOREGROUND,
     facts::{
@@ -599,6 +599,23 @@ fn a_forged_binding_gets_only_a_volume_that_fits() {
 }
 
 #[test]
+fn a_lost_claim_takes_a_smaller_volume_back_and_reports_another_mismatch() {
+    for (class, phase, warnings) in [("fast", "Bound", 0), ("slow", "Lost", 1)] {
+        let mut harness = Harness::new(0, 1);
+        let mut lost = claim("data", &json!({"storageClassName": "fast", "volumeName": "disk"}));
+        let annotations = &mut lost.metadata.as_mut().unwrap().annotations;
+        annotations.insert(BIND_COMPLETED.into(), "yes".into());
+        harness.create(lost);
+        harness.settle();
+        assert_eq!(state_of(&harness, "data").0, "Lost");
+        harness.create(volume("disk", "1Mi", &json!({"storageClassName": class})));
+        harness.settle();
+        assert_eq!(state_of(&harness, "data").0, phase);
+        assert_eq!(harness.messages("VolumeMismatch").len(), warnings);
+    }
+}
+
+#[test]
 fn a_directory_stays_for_a_copy_of_its_volume() {
     for copies_first in [true, false] {
         let mut harness = with_local_path(1, 1);
@@ -622,5 +639,19 @@ fn a_directory_stays_for_a_copy_of_its_volume() {
         assert_eq!(harness.list::<PersistentVolume>().len(), 1);
         assert_eq!(storage::volume_phase(harness.get("", "copy")), "Released");
         assert!(!harness.messages("VolumeFailedDelete").is_empty());
+    }
+}
+
+#[test]
+fn a_new_claim_has_the_size_of_a_file_system_that_must_still_grow() {
+    for (noted, expected) in [("6Gi", "6Gi"), ("invalid", "9Gi")] {
+        let (mut harness, mut grown) = (Harness::new(1, 1), volume("grown", "9Gi", &json!({})));
+        let annotations = &mut grown.metadata.get_or_insert_default().annotations;
+        annotations.insert(PRE_RESIZE_CAPACITY.to_owned(), noted.to_owned());
+        harness.create(grown);
+        harness.create(claim("data", &json!({})));
+        harness.settle();
+        let bound = harness.get::<PersistentVolumeClaim>("default", "data");
+        assert_eq!(bound.status.as_ref().unwrap().capacity["storage"].string, expected);
     }
 }
