@@ -12,6 +12,7 @@ use std::time::SystemTime;
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use tokio_util::sync::CancellationToken;
+use trireme_mvcc::alarm::{AlarmKind, WHOLE_CLUSTER};
 use trireme_mvcc::types::{KeyRange, Op, RangeRequest, Revision, Txn};
 
 use super::identity::{Identity, IdentityError};
@@ -164,21 +165,25 @@ fn remove(engine: &Engine, ranges: Vec<KeyRange>) -> Result<(), ForceNewClusterE
         success: ranges.into_iter().map(delete).collect(),
         ..Txn::default()
     };
+    // This alarm refuses deletions. It ends with the old cluster anyway.
+    let (kind, member) = (AlarmKind::Corrupt, WHOLE_CLUSTER);
+    apply_next(engine, &Command::ClearAlarm { kind, member })?;
+    match apply_next(engine, &Command::Txn { txn, fence_term: None })? {
+        Some(Outcome::Txn(_)) => Ok(()),
+        other => Err(io("delete keys")(std::io::Error::other(format!("{other:?}")))),
+    }
+}
+
+/// Applies a command at the next index, without a log.
+fn apply_next(engine: &Engine, command: &Command) -> Result<Option<Outcome>, EngineError> {
     let before = engine.applied_position();
     let position = AppliedPosition {
         term: before.as_ref().map_or(0, |position| position.term),
         index: before.as_ref().map_or(0, |position| position.index) + 1,
         opaque: before.map(|position| position.opaque).unwrap_or_default(),
     };
-    let command = Command::Txn { txn, fence_term: None };
-    let applied = engine.apply_chunk([Entry {
-        position,
-        command: Some(command.encode()),
-    }])?;
-    match applied.outcomes.first() {
-        Some(Outcome::Txn(_)) => Ok(()),
-        other => Err(io("delete keys")(std::io::Error::other(format!("{other:?}")))),
-    }
+    let command = Some(command.encode());
+    Ok(engine.apply_chunk([Entry { position, command }])?.outcomes.pop())
 }
 
 /// Reads the data of a surviving server without changing it. The server must not run.
@@ -384,16 +389,18 @@ async fn force_new_cluster(
     let members = RaftMembership::new(voters, BTreeMap::from([(server_id, node)]))
         .map_err(|error| io("create the membership")(std::io::Error::other(error)))?;
     let position = position(at, &StoredMembership::new(Some(at), members));
-    // The state changes first. After a crash behind this step the server is not a member, and a second call continues.
-    let moved = engine.clone();
-    let gap = revision_gap(engine.revision(), SystemTime::now());
-    blocking(move || moved.move_to(position, gap)).await?;
+    // The vote is first, because a state of a later term than the vote counts as damaged.
     let write = io("write the log");
-    log.purge(at).await.map_err(&write)?;
     log.save_vote(&Vote::new(at.leader_id.term, server_id))
         .await
         .map_err(&write)?;
+    // After a crash behind this step the server is not a member, and a second call continues.
+    let moved = engine.clone();
+    let gap = revision_gap(engine.revision(), SystemTime::now());
+    blocking(move || moved.move_to(position, gap)).await?;
+    log.purge(at).await.map_err(&write)?;
     let revision = engine.revision();
+    // Closing makes the purge durable.
     let closing = (log.clone(), engine.clone());
     blocking(move || closing.0.close()).await;
     let mut identity = Identity::new(cluster_id, server_id);
@@ -462,4 +469,39 @@ fn a_later_restore_of_an_older_state_gets_higher_revisions() {
     assert!(restored(first, 1_800_000_120) > restored(first, 1_800_000_060) + 60 * 100_000);
     assert_eq!(restored(7, 0), 7 + limits::FORCE_NEW_CLUSTER_REVISION_GAP);
     assert_eq!(restored(7, 200_000_000_000), limits::RESTORED_REVISION_MAX);
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn a_recovery_that_could_not_write_the_log_can_be_repeated() {
+    let temporary = tempfile::tempdir().unwrap();
+    let directory = temporary.path();
+    Identity::new("old", 1).replace(directory).unwrap();
+    let mut log = LogStore::open(&config::log_dir(directory), limits::LOG_TAIL_CACHE_BYTES).unwrap();
+    log.save_vote(&Vote::new(1, 1)).await.unwrap();
+    log.close();
+    let engine = Arc::new(Engine::open(&config::state_dir(directory), EngineOptions::default()).unwrap());
+    let start = position(log_id(1, 1), &StoredMembership::default());
+    engine.move_to(start, 0).unwrap();
+    let former = Former {
+        clusters: Vec::new(),
+        last_id: 1,
+    };
+    let first = force_new_cluster(directory, "new", MemberNode::default(), &engine, &mut log, former).await;
+    assert_eq!(first.unwrap_err().to_string(), "cannot write the log");
+    drop((log, engine));
+    let (_, cluster) = recover(directory, "new", MemberNode::default()).await.unwrap();
+    assert_eq!(inspect(directory).await.unwrap().server_id, cluster.server_id);
+}
+
+#[cfg(test)]
+#[test]
+fn alarms_in_a_backup_do_not_refuse_the_removal_of_keys() {
+    let engine = Engine::in_memory();
+    for kind in [AlarmKind::Corrupt, AlarmKind::NoSpace] {
+        let (member, cause) = (WHOLE_CLUSTER, String::new());
+        let alarm = trireme_mvcc::alarm::Alarm { kind, member, cause };
+        apply_next(&engine, &Command::RaiseAlarm(alarm)).unwrap();
+    }
+    remove(&engine, vec![KeyRange::prefix("/keys/")]).unwrap();
 }
