@@ -38,7 +38,7 @@ use crate::{
     auth::{FieldManager, Permit, RequestInfo},
     environment::Environment,
     limits::DEFAULT_TOLERATION_SECONDS,
-    status::ApiError,
+    status::{ApiError, Cause},
 };
 
 /// A namespace, as far as creates depend on it.
@@ -481,6 +481,16 @@ pub(crate) fn admit_deletion(object: &dyn Object) -> Result<(), ApiError> {
 pub(super) fn not_admitted(info: &KindInfo, key: &ObjectKey, error: AdmissionError) -> ApiError {
     match error.reason {
         AdmissionReason::Forbidden => ApiError::forbidden(error.message).regarding(info, &key.name),
+        // Controllers stop their retries when they see this cause.
+        AdmissionReason::NamespaceTerminating => {
+            ApiError::forbidden(error.message)
+                .regarding(info, &key.name)
+                .cause(Cause {
+                    reason: "NamespaceTerminating".to_owned(),
+                    field: "metadata.namespace".to_owned(),
+                    message: format!("namespace {} is being terminated", key.namespace),
+                })
+        }
         AdmissionReason::NotFound => ApiError::not_found(super::ops_of("", "namespaces").info(), &key.namespace),
     }
 }

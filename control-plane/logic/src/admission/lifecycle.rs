@@ -35,12 +35,15 @@ impl AdmissionPlugin for NamespaceLifecycle {
             }
             Operation::Create if request.info.namespaced => match lookup.namespace(namespace) {
                 Some(NamespacePhase::Active) => Ok(()),
-                Some(NamespacePhase::Terminating) => Err(AdmissionError::forbidden(
-                    request,
-                    format_args!(
-                        "unable to create new content in namespace {namespace} because it is being terminated"
-                    ),
-                )),
+                Some(NamespacePhase::Terminating) => Err(AdmissionError {
+                    reason: AdmissionReason::NamespaceTerminating,
+                    ..AdmissionError::forbidden(
+                        request,
+                        format_args!(
+                            "unable to create new content in namespace {namespace} because it is being terminated"
+                        ),
+                    )
+                }),
                 None => Err(AdmissionError {
                     reason: AdmissionReason::NotFound,
                     message: format!("namespaces {namespace:?} not found"),

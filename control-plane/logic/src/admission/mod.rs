@@ -209,6 +209,8 @@ pub struct AdmissionError {
 pub enum AdmissionReason {
     /// The request is not allowed.
     Forbidden,
+    /// The request is not allowed because its namespace is being deleted.
+    NamespaceTerminating,
     /// The object's parent, such as its namespace, does not exist.
     NotFound,
 }

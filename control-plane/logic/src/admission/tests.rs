@@ -133,7 +133,7 @@ fn only_bound_claims_of_elastic_classes_grow() {
 
 #[test]
 fn namespaces_must_exist_and_not_be_ending() {
-    let forbidden = |message: &str| Some((AdmissionReason::Forbidden, message.to_owned()));
+    let forbidden = |message: &str| Some((AdmissionReason::NamespaceTerminating, message.to_owned()));
     assert_eq!(refusal(Operation::Create, &mk_pod("shop", "web")), None);
     assert_eq!(
         refusal(Operation::Create, &mk_pod("none", "web")),

@@ -126,6 +126,7 @@ async fn a_namespace_must_exist_and_not_be_ending() {
     let error = harness.create(pod).await.expect_err("ending");
     assert_eq!(error.reason(), Reason::Forbidden);
     assert!(error.message().contains("because it is being terminated"), "{error}");
+    assert_eq!(error.causes()[0].reason, "NamespaceTerminating");
 }
 
 #[tokio::test]
