@@ -12,7 +12,7 @@ use trireme_proto::api::{
 };
 use trireme_store::kv::Consistency;
 
-use super::{Changed, Registry, Stored, change::Attempts};
+use super::{Changed, DeleteOptions, Registry, Stored, change::Attempts, delete::check_preconditions};
 use crate::{
     admission::{admit::AdmittedChange, ops_of},
     auth::{Permit, Subresource, Verb},
@@ -25,7 +25,7 @@ const SCHEDULED: &str = "PodScheduled";
 struct Placement<'a> {
     /// Name of the node.
     node: &'a str,
-    /// Uid that the pod must have, if it is not empty; and labels and annotations that the pod gets.
+    /// Uid and version that the pod must have, if they are not empty; and labels and annotations that the pod gets.
     meta: ObjectMeta,
 }
 
@@ -102,20 +102,18 @@ impl Registry {
 
 fn bound(current: &Stored, placement: &Placement<'_>, now: &Time) -> Result<AdmittedChange, ApiError> {
     let Placement { node, meta: given } = placement;
-    let uid = &given.uid;
     let (info, name) = (current.kind(), current.key().name.as_str());
     let mut object = current.decode()?;
     let pod = object
         .downcast_mut::<Pod>()
         .ok_or_else(|| ApiError::internal("a pod is not a pod"))?;
     let meta = pod.metadata.get_or_insert_default();
-    if !uid.is_empty() && meta.uid != *uid {
-        let why = format!(
-            "Precondition failed: UID in precondition: {uid}, UID in object meta: {}",
-            meta.uid
-        );
-        return Err(ApiError::conflict(info, name, why));
-    }
+    let preconditions = DeleteOptions {
+        uid: given.uid.clone(),
+        resource_version: given.resource_version.clone(),
+        ..DeleteOptions::default()
+    };
+    check_preconditions(current, meta, &preconditions)?;
     if meta.deletion_timestamp.is_some() {
         return Err(ApiError::conflict(
             info,

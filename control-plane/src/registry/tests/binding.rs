@@ -89,6 +89,21 @@ async fn what_must_not_be_bound_is_not() {
 }
 
 #[tokio::test]
+async fn the_version_of_a_binding_is_a_precondition() {
+    let harness = Harness::new().await;
+    let stored = harness.create(mk_pod("web")).await.expect("created");
+    let version = &stored.object().expect("decodes").metadata().resource_version;
+    let (permit, key) = (admin(Verb::Create, "pods/binding", "default", "web"), in_default("web"));
+    let bind = async |version: &str| {
+        let binding = serde_json::json!({"metadata": {"resourceVersion": version}, "target": {"name": "n1"}});
+        let binding: Binding = serde_json::from_value(binding).expect("a binding");
+        harness.registry.create_binding(&permit, &key, &binding, false).await
+    };
+    assert_eq!(reason(bind("1").await), Reason::Conflict);
+    bind(version).await.expect("bound");
+}
+
+#[tokio::test]
 async fn a_binding_object_binds() {
     let harness = Harness::new().await;
     harness.create(mk_pod("web")).await.expect("created");

@@ -1,6 +1,6 @@
 //! Options of deletions, from the body or from query parameters.
 
-use trireme_proto::api::meta::v1::DeleteOptions as Sent;
+use trireme_proto::api::meta::v1::{DeleteOptions as Sent, Preconditions};
 
 use super::Query;
 use crate::{registry::DeleteOptions, status::ApiError};
@@ -23,14 +23,16 @@ fn from_query(query: &Query) -> Result<Sent, ApiError> {
         orphan_dependents: query.boolean("orphanDependents"),
         propagation_policy: query.find("propagationPolicy").map(str::to_owned),
         dry_run: query.all("dryRun").to_vec(),
+        preconditions: Some(Preconditions {
+            uid: query.find("uid").map(str::to_owned),
+            resource_version: query.find("resourceVersion").map(str::to_owned),
+        }),
         ..Sent::default()
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use trireme_proto::api::meta::v1::Preconditions;
-
     use super::*;
     use crate::registry::Propagation;
 
@@ -59,6 +61,13 @@ mod tests {
             delete_options(None, &query).expect("read").propagation,
             Propagation::Background
         );
+    }
+
+    #[test]
+    fn the_query_can_have_preconditions() {
+        let query = Query::parse("uid=u&resourceVersion=7").expect("a query");
+        let options = delete_options(None, &query).expect("read");
+        assert_eq!((options.uid.as_str(), options.resource_version.as_str()), ("u", "7"));
     }
 
     #[test]
