@@ -113,10 +113,13 @@ impl Plan<'_> {
         old.any(|set| set.replicas() > 0 || set.counts().observed_generation < metadata_of(set).generation)
     }
 
-    /// True if a pod of an old template has not ended yet, even if it is being deleted.
+    /// True if a pod of an old or terminating ReplicaSet has not ended yet, even if it is being deleted.
     fn old_pods_left(&self) -> bool {
-        self.old().into_iter().any(|place| {
-            let uid = owners::uid_of(&self.sets[place].set);
+        let owned = self.world.controlled_by::<ReplicaSet>(owners::uid_of(&self.deployment));
+        let terminating = owned.filter(|set| owners::is_terminating(*set));
+        let old = self.old().into_iter().map(|place| &self.sets[place].set);
+        old.chain(terminating).any(|set| {
+            let uid = owners::uid_of(set);
             self.world.controlled_by::<Pod>(uid).any(|pod| !pods::is_finished(pod))
         })
     }

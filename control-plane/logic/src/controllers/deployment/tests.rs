@@ -260,6 +260,31 @@ fn recreate_never_mixes_templates() {
 }
 
 #[test]
+fn recreate_waits_for_the_pods_of_a_set_that_is_deleted_in_the_foreground() {
+    let mut harness = cluster(3);
+    let mut deployment = mk_deployment("default", "web", 1);
+    deployment.spec.as_mut().unwrap().strategy = Some(DeploymentStrategy {
+        r#type: "Recreate".into(),
+        rolling_update: None,
+    });
+    harness.create(deployment);
+    harness.settle();
+    let name = metadata_of(harness.list::<ReplicaSet>()[0]).name.clone();
+    harness.change::<ReplicaSet>("default", &name, |set| {
+        set.metadata.as_mut().unwrap().finalizers = vec!["foregroundDeletion".into()];
+    });
+    // Without agents, the old pod stays.
+    let alive = std::mem::take(&mut harness.alive);
+    harness.delete::<ReplicaSet>("default", &name, None);
+    change(&mut harness, |deployment| set_image(deployment, "hello:2"));
+    harness.always(|world| assert!(world.count::<Pod>() < 2));
+    harness.settle();
+    harness.alive = alive;
+    harness.settle();
+    assert_eq!(images(&harness), ["hello:2"]);
+}
+
+#[test]
 fn recreate_waits_for_a_pod_that_the_old_set_is_creating() {
     for seed in 0..20 {
         let mut harness = cluster(seed);
