@@ -53,10 +53,26 @@ pub fn without_credentials(uri: &str) -> Cow<'_, str> {
     Cow::Owned(kept)
 }
 
-/// True if the parameter has a credential. A name with escaped letters can be any.
+/// True if the parameter has a credential. A name with an invalid or double escape can be any.
 fn is_secret(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
+    let name = unescaped(name).to_ascii_lowercase();
     name.contains('%') || SECRET_NAMES.iter().any(|part| name.contains(part))
+}
+
+/// Decodes the escapes of visible ASCII characters, such as `%63`.
+fn unescaped(name: &str) -> String {
+    let mut parts = name.split('%');
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let byte = part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        let (first, rest) = match byte.filter(u8::is_ascii_graphic) {
+            Some(byte) => (char::from(byte), &part[2..]),
+            None => ('%', part),
+        };
+        plain.push(first);
+        plain.push_str(rest);
+    }
+    plain
 }
 
 fn is_token(word: &str) -> bool {
@@ -75,6 +91,7 @@ mod tests {
             "/api/v1/namespaces/shop/pods/web/exec?command=ls&command=&stdin=true",
             "/api/v1/namespaces/shop/services/web/proxy/a.b.c?",
             "/x?token=",
+            "/api/v1/namespaces/shop/pods/web/exec?%63ommand=rm&co%6D%6dand=-r",
         ] {
             assert_eq!(without_credentials(same), same);
             assert!(matches!(without_credentials(same), Cow::Borrowed(_)));
@@ -84,6 +101,7 @@ mod tests {
             ("/x?Client-Secret=a=b", "/x?Client-Secret=REMOVED"),
             ("/x?acces%73_tok%65n=abc", "/x?acces%73_tok%65n=REMOVED"),
             ("/x/eyJhbGciOiJ9.e30.sig/login?next=/y", "/x/REMOVED/login?next=/y"),
+            ("/x?tok%2565n=abc&a%=b", "/x?tok%2565n=REMOVED&a%=REMOVED"),
             ("/x?id=eyJhbGciOiJ9.e30.sig", "/x?id=REMOVED"),
             ("/x/07401b.f395accd246ae52d", "/x/REMOVED"),
         ] {
