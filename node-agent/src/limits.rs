@@ -195,8 +195,6 @@ pub(crate) const MEMORY_RESERVE_PERCENT: i128 = 2;
 pub(crate) const MEMORY_RESERVE_MAX_PERCENT: i128 = 30;
 /// Time for which a node keeps a condition such as DiskPressure after the last shortage.
 pub(crate) const PRESSURE_TRANSITION_PERIOD: Duration = Duration::from_secs(300);
-/// Maximum number of consecutive starts of a container that are repeated because they were cut off.
-pub(crate) const CUT_OFF_STARTS_MAX: u32 = 3;
 /// Delay before the agent listens again for the machine's shutdown.
 pub(crate) const SHUTDOWN_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Timeout for reporting the end of all pods before the agent ends.

@@ -18,8 +18,7 @@ const MANAGER: [&str; 3] = [
     "org.freedesktop.login1.Manager",
 ];
 /// The sender is part of the rule, because every user of the machine may send a signal with this name.
-const SIGNAL: &str =
-    "type='signal',sender='org.freedesktop.login1',interface='org.freedesktop.login1.Manager',member='PrepareForShutdown'";
+const SIGNAL: &str = "type='signal',sender='org.freedesktop.login1',interface='org.freedesktop.login1.Manager',member='PrepareForShutdown'";
 
 /// Delays the machine's shutdown until it is dropped.
 #[derive(Debug)]

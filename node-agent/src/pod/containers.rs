@@ -73,9 +73,6 @@ pub(crate) fn record_observations(journal: &mut PodJournal, containers: &[Contai
             let end = end_of(container, now);
             let ended_at = now.tick_of(end.finished_at);
             restart::count_end(entry, end, ended_at);
-            if is_cut_off(container) && entry.short_runs <= limits::CUT_OFF_STARTS_MAX {
-                entry.floor = entry.floor.max(container.attempt.saturating_add(1));
-            }
         }
     }
     // A known run that is no longer listed has ended unnoticed.
@@ -101,16 +98,6 @@ pub(crate) fn record_observations(journal: &mut PodJournal, containers: &[Contai
             entry.ended_at = Some(now.tick_of(end.finished_at));
         }
     }
-}
-
-/// Returns true if a start was cut off before the container's program could run, as by the death of containerd or the agent.
-///
-/// containerd first creates a task and then starts it, and only its message tells which step failed. After a failure of the second,
-/// the program may have run. The OCI runtime's refusal, for example of a missing program, is the container's own failure.
-fn is_cut_off(container: &ContainerInfo) -> bool {
-    let message = &container.message;
-    let is_refused = message.contains("OCI runtime create failed") && !message.contains("context canceled");
-    container.reason == "StartError" && message.starts_with("failed to create containerd task") && !is_refused
 }
 
 fn end_of(container: &ContainerInfo, now: Now) -> ContainerEnd {

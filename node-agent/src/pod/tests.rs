@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod claims;
-mod cut_off;
 mod image_volumes;
 mod resizing;
 
