@@ -150,7 +150,7 @@ impl Watch {
     /// compacted. Unavailable servers cause an error only after a timeout.
     pub async fn next(&mut self) -> Result<WatchItem, ClientError> {
         let mut pause = limits::RETRY_PAUSE_MIN;
-        let silent_since = Instant::now();
+        let mut silent_since = Instant::now();
         loop {
             let failure = if self.stream.is_none() {
                 match self.open().await {
@@ -159,7 +159,11 @@ impl Watch {
                     Err(failure) => failure,
                 }
             } else {
-                match self.receive().await {
+                let open_since = Instant::now();
+                let received = self.receive().await;
+                // An open stream without changes is no outage.
+                silent_since += open_since.elapsed();
+                match received {
                     Ok(Some(event)) => return Ok(WatchItem::Event(event)),
                     Ok(None) => continue,
                     Err(failure) => failure,
