@@ -95,6 +95,11 @@ impl Rotation {
         Ok(None)
     }
 
+    /// Returns true if `directory` has an unfinished replacement.
+    pub(crate) fn is_in(directory: &Path) -> bool {
+        directory.join(ROTATION_FILE).exists()
+    }
+
     /// Returns true if it replaces the authority with this digest, or has done so.
     #[must_use]
     pub fn concerns(&self, authority: CaDigest) -> bool {

@@ -22,10 +22,11 @@ use super::{
 use crate::{
     backups::{BackupProblem, RestoreFrom, RestoredPoint},
     encryption::{
-        ClusterKeys, DATA_KEYS_PREFIX, RECOVERY_RECORD, RecoveryError, RecoveryKeys, RecoveryRecord, SEALED_PREFIXES,
+        AUTHORITY_ROTATION, ClusterKeys, DATA_KEYS_PREFIX, RECOVERY_RECORD, RecoveryError, RecoveryKeys,
+        RecoveryRecord, SEALED_PREFIXES,
     },
     environment::Environment,
-    pki::{CertificateAuthority, PkiError, TOKEN_KEYS_PREFIX, files::create_private_directory},
+    pki::{CertificateAuthority, PkiError, Rotation, TOKEN_KEYS_PREFIX, files::create_private_directory},
 };
 
 /// Directory of an unfinished restore. It is inside the data directory, which can be a mount point.
@@ -148,9 +149,13 @@ pub async fn restore(wish: Restore) -> Result<(BackupHeader, RecoveredCluster, R
         Some(OldKeys::Lost) => SEALED_PREFIXES.map(KeyRange::prefix).to_vec(),
         Some(OldKeys::Recovery(_) | OldKeys::Directory(_)) | None => Vec::new(),
     };
-    if new_authority {
+    if new_authority || matches!(keys, Some(OldKeys::Lost)) {
         // Tokens end together with the certificates.
         removed.push(KeyRange::prefix(TOKEN_KEYS_PREFIX));
+    }
+    if matches!(&keys, Some(OldKeys::Directory(directory)) if !Rotation::is_in(directory)) {
+        // A replacement in the backup would bring back an authority that the directory has dropped.
+        removed.push(KeyRange::key(AUTHORITY_ROTATION));
     }
     let is_new = !data_dir.exists();
     create_private_directory(&data_dir)?;

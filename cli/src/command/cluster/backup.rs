@@ -39,7 +39,7 @@ use crate::session::Session;
   trireme cluster backup schedule
 
 Two servers take a backup every 6 hours. With a file, this command saves one on this machine. It contains all objects; \
-Secrets and the certificate authority are encrypted. To restore any backup, you need the recovery key, which does not change: \
+Secrets and the certificate authority are encrypted. To restore any backup, you need the recovery key: \
 `trireme cluster recovery-key --output recovery.key`."
 )]
 pub(crate) struct BackupArgs {
