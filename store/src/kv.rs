@@ -220,6 +220,12 @@ pub trait Kv: Send + Sync + 'static {
     fn contact(&self) -> Option<watch::Receiver<bool>> {
         None
     }
+
+    /// Returns the revision with which this replica last caught up; `None` while it is not up to date. Unlike
+    /// [`contact`](Self::contact), this is also right just after a pause of the process.
+    fn current_since(&self) -> Option<Revision> {
+        self.contact().is_none_or(|contact| *contact.borrow()).then_some(0)
+    }
 }
 
 /// Granted lease.

@@ -591,6 +591,10 @@ impl Kv for Store {
     fn contact(&self) -> Option<watch::Receiver<bool>> {
         Some(self.node.contact.subscribe())
     }
+
+    fn current_since(&self) -> Option<Revision> {
+        self.node.freshness.since().filter(|_| self.is_current())
+    }
 }
 
 #[async_trait]

@@ -23,6 +23,7 @@ mod manifests;
 mod membership;
 mod plugins;
 mod releases;
+mod revocation;
 mod secrecy;
 mod settings;
 mod sites;

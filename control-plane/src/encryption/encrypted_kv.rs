@@ -257,6 +257,10 @@ impl Kv for EncryptedKv {
     fn contact(&self) -> Option<watch::Receiver<bool>> {
         self.inner.contact()
     }
+
+    fn current_since(&self) -> Option<Revision> {
+        self.inner.current_since()
+    }
 }
 
 /// A watcher whose range contains Secrets.

@@ -1,7 +1,10 @@
 //! Creates the tokens of service accounts, and identifies callers by these tokens, by bootstrap tokens, by those of external issuers,
 //! and by those that a webhook knows.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicI64, Ordering},
+};
 
 use tokio::time::timeout;
 use trireme_logic::{
@@ -44,6 +47,8 @@ pub(crate) struct AccountTokens {
     authenticators: Arc<Authenticators>,
     environment: Environment,
     issuer: OnceLock<String>,
+    /// Revision that the world, the permissions and the keys have reached after a time without contact.
+    caught_up: AtomicI64,
 }
 
 /// Reason why a token is refused.
@@ -178,6 +183,7 @@ impl AccountTokens {
             authenticators,
             environment,
             issuer: OnceLock::new(),
+            caught_up: AtomicI64::new(0),
         })
     }
 
@@ -294,9 +300,8 @@ impl AccountTokens {
             audiences,
             issuer: &issuer,
         };
-        if Contact::of(&*self.kv).check_current().is_ok()
-            && let Ok(account) = self.world.read(|world| request.account(world))
-        {
+        self.catch_up_if_outdated().await?;
+        if let Ok(account) = self.world.read(|world| request.account(world)) {
             return Ok(account);
         }
         self.catch_up().await?;
@@ -313,7 +318,7 @@ impl AccountTokens {
         permit: &RequestPermit,
         request: TokenRequest,
     ) -> Result<TokenRequest, ApiError> {
-        Contact::of(&*self.kv).confirm(&*self.kv, permit).await?;
+        Contact::confirm(&*self.kv, permit).await?;
         let key = permit.request().key();
         if let Some(node) = permit.identity().node_name() {
             let spec = request.spec.clone().unwrap_or_default();
@@ -485,12 +490,20 @@ impl AccountTokens {
         Ok(revision)
     }
 
-    /// Waits for the cluster's revision if this server has lost contact, and returns that revision. It may have missed a revocation.
-    pub(super) async fn catch_up_if_outdated(&self) -> Result<Option<i64>, ApiError> {
-        if Contact::of(&*self.kv).check_current().is_ok() {
-            return Ok(None);
-        }
-        self.catch_up().await.map(Some)
+    /// Waits until this server knows the revocations that it has missed without contact.
+    pub(crate) async fn catch_up_if_outdated(&self) -> Result<(), ApiError> {
+        let revision = match self.kv.current_since() {
+            Some(since) if since <= self.caught_up.load(Ordering::Acquire) => return Ok(()),
+            // The world and the keys follow the replica in tasks of their own.
+            Some(since) => since,
+            None => latest_revision(&*self.kv).await?,
+        };
+        self.world.wait_for(revision).await?;
+        self.authorizer().reach(revision).await;
+        // The box keeps this rare step out of the future of each request.
+        Box::pin(self.keys.reach(revision)).await?;
+        self.caught_up.fetch_max(revision, Ordering::Release);
+        Ok(())
     }
 }
 

@@ -42,9 +42,7 @@ pub(crate) async fn answer(
     identity.credentials().confirm_if_old()?;
     let mut review = prepared(identity, namespace, review)?;
     // Other servers let their callers in by this answer.
-    if let Some(revision) = tokens.catch_up_if_outdated().await? {
-        identity.authorizer().reach(revision).await;
-    }
+    tokens.catch_up_if_outdated().await?;
     if let Some(review) = review.downcast_mut::<TokenReview>() {
         tokens.review(review).await?;
     } else {

@@ -181,6 +181,14 @@ impl TokenKeys {
         Ok(pages.revision())
     }
 
+    /// Reads the keys again unless they are those of `revision`, which this replica must have applied.
+    pub(crate) async fn reach(&self, revision: i64) -> Result<(), KvError> {
+        if self.current().revision < revision {
+            self.read(Consistency::Serializable).await?;
+        }
+        Ok(())
+    }
+
     /// Uses keys that were read, unless a later read was faster. They could contain a key that is revoked by now.
     fn adopt(&self, ring: KeyRing) {
         let mut present = self.ring.write().unwrap_or_else(PoisonError::into_inner);

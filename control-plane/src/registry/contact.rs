@@ -17,7 +17,7 @@ use crate::{
 pub(crate) struct Contact(Option<watch::Receiver<bool>>);
 
 impl Contact {
-    pub(crate) fn of(kv: &dyn Kv) -> Self {
+    pub(super) fn of(kv: &dyn Kv) -> Self {
         Self(kv.contact())
     }
 
@@ -31,7 +31,7 @@ impl Contact {
     }
 
     /// Refuses requests that depend on new changes while the replica is not updated.
-    pub(crate) fn check_current(&self) -> Result<(), ApiError> {
+    pub(super) fn check_current(&self) -> Result<(), ApiError> {
         let is_current = self.0.as_ref().is_none_or(|contact| *contact.borrow());
         if is_current { Ok(()) } else { Err(outdated()) }
     }
@@ -40,12 +40,12 @@ impl Contact {
     /// may have missed a revocation.
     ///
     /// A current replica returns at once. An outdated one waits for a leader like a write, and then until it has caught up.
-    pub(crate) async fn confirm(&self, kv: &dyn Kv, permit: &Permit) -> Result<(), ApiError> {
+    pub(crate) async fn confirm(kv: &dyn Kv, permit: &Permit) -> Result<(), ApiError> {
         let is_revocable = match permit.identity().role() {
             Role::Admin | Role::Server | Role::System => false,
             Role::Node | Role::User | Role::Anonymous => true,
         };
-        if !is_revocable || self.check_current().is_ok() {
+        if !is_revocable || kv.current_since().is_some() {
             return Ok(());
         }
         let revision = latest_revision(kv).await?;

@@ -206,7 +206,7 @@ impl Registry {
     }
 
     async fn commit(&self, permit: &Permit, txn: Txn) -> Result<TxnResponse, ApiError> {
-        self.contact.confirm(&*self.kv, permit).await?;
+        Contact::confirm(&*self.kv, permit).await?;
         let level = permit.requester(0).level;
         let response = timed("commit_ms", self.kv.txn_in(level, txn, permit.fence())).await?;
         record("revision", || response.revision);

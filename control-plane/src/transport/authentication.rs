@@ -84,6 +84,25 @@ pub(super) async fn authenticate(
     response
 }
 
+/// Returns true if a request must wait until this server knows all revocations. Probes, metrics and the sessions of agents must also
+/// work without a leader.
+fn needs_current_state(path: &str) -> bool {
+    let first = path.split('/').nth(1).unwrap_or_default();
+    match first.strip_prefix("trireme.v1.") {
+        Some(service) => service == "Resources",
+        None => ![
+            "livez",
+            "readyz",
+            "healthz",
+            "version",
+            "metrics",
+            "debug",
+            "grpc.health.v1.Health",
+        ]
+        .contains(&first),
+    }
+}
+
 /// Returns `None` for a certificate that names no known identity. Probes are open to its holder, too.
 pub(super) async fn identify(
     tokens: &Arc<AccountTokens>,
@@ -117,7 +136,12 @@ pub(super) async fn identify(
                 None => cookie::token(headers)?.map(Cow::Owned),
             };
             if let Some(token) = token {
-                let check = tokens.authenticate(&token);
+                let check = async {
+                    if needs_current_state(uri.path()) {
+                        tokens.catch_up_if_outdated().await?;
+                    }
+                    tokens.authenticate(&token).await
+                };
                 let (user, credentials) = match connection.get::<BodySender>() {
                     Some(sender) => sender.check_token(check).await?,
                     None => check.await?,
@@ -131,6 +155,7 @@ pub(super) async fn identify(
         Role::Admin | Role::User if identity.credentials().have_expired(tokens.now()) => {
             return Err(ApiError::unauthorized("the client certificate has expired"));
         }
+        Role::User | Role::Node if needs_current_state(uri.path()) => tokens.catch_up_if_outdated().await?,
         _ => {}
     }
     record("user", || identity.user());

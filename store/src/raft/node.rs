@@ -110,6 +110,7 @@ pub(crate) struct Node {
     pub(crate) routes: Routes,
     /// True if this replica is up to date.
     pub(crate) contact: watch::Sender<bool>,
+    pub(crate) freshness: contact::Freshness,
     /// Only one membership change runs at a time.
     pub(crate) membership_change: tokio::sync::Mutex<()>,
     /// Only one snapshot is received at a time.
@@ -288,6 +289,7 @@ impl Node {
                 .map(|bytes| Semaphore::new(bytes / limits::PROPOSAL_MIN_BYTES)),
             routes: Routes::default(),
             contact: watch::Sender::new(false),
+            freshness: contact::Freshness::default(),
             membership_change: tokio::sync::Mutex::default(),
             snapshot_slot: SnapshotSlot::default(),
             outgoing,
