@@ -33,7 +33,12 @@ async fn revoke_while_a_server_is_down(cluster: &Cluster) -> Result<()> {
 
     let mut others = cluster.members().await?;
     others.retain(|other| other.id != server.id);
-    cluster.signal(&server, Signal::SIGKILL)?;
+    // A killed server could return with a state from before the token.
+    cluster.signal(&server, Signal::SIGTERM)?;
+    poll_until("the server to stop", PATIENCE, || async {
+        Ok(cluster.signal(&server, Signal::SIGCONT).err())
+    })
+    .await?;
     cluster.leader_other_than(server.id).await?;
     run("auth rotate-keys --revoke").await?;
     run("create secret generic later --from-literal a=b").await?;
