@@ -58,7 +58,7 @@ fn state_of(pod: &Object, container: &str) -> State {
         Some(state) if state["running"].is_object() => State::Running,
         Some(state) if state["terminated"].is_object() => State::Ended,
         // A pod that was refused or evicted has no containers.
-        _ if matches!(pod.text("/status/phase"), "Succeeded" | "Failed") => State::Ended,
+        _ if pod.has_finished() => State::Ended,
         Some(state) => State::Waiting(message(&state["waiting"]).to_owned()),
         None => State::Waiting(match pod.condition("PodScheduled") {
             Some(("False", _, why)) => why.to_owned(),

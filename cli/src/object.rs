@@ -130,6 +130,11 @@ impl Object {
             .unwrap_or_default()
     }
 
+    /// Returns true if a pod has succeeded or failed.
+    pub(crate) fn has_finished(&self) -> bool {
+        matches!(self.text("/status/phase"), "Succeeded" | "Failed")
+    }
+
     /// Returns the specs of a pod's containers: the normal ones, then init containers, then debug containers.
     pub(crate) fn all_containers(&self) -> impl Iterator<Item = &Value> {
         let lists = ["/spec/containers", "/spec/initContainers", "/spec/ephemeralContainers"];

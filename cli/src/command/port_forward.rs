@@ -60,7 +60,7 @@ pub(crate) async fn run(args: PortForwardArgs, session: &Session) -> Result<()> 
         _ => None,
     };
     let pod = pods::find(&args.target, false, &discovery, session).await?;
-    if has_finished(&pod) {
+    if pod.has_finished() {
         let message = format!("{} has finished; name a running pod", pod.title());
         return Err(Failure::new(Exit::Other, message).into());
     }
@@ -135,7 +135,7 @@ async fn serve(
                     .resources()
                     .get(&place)
                     .await
-                    .is_ok_and(|pod| has_finished(&pod))
+                    .is_ok_and(|pod| pod.has_finished())
                 {
                     return Ok(());
                 }
@@ -144,10 +144,6 @@ async fn serve(
             Err(Failure::new(Exit::Other, "lost connection to pod"))
         });
     }
-}
-
-fn has_finished(pod: &Object) -> bool {
-    matches!(pod.text("/status/phase"), "Succeeded" | "Failed")
 }
 
 fn client_error(error: &anyhow::Error) -> Option<&ClientError> {

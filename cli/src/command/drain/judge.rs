@@ -52,7 +52,7 @@ pub(super) fn judge(pod: &Object, args: &DrainArgs, now: Timestamp) -> Verdict {
     if skips_at(pod, args).is_some_and(|time| time <= now) {
         return Verdict::Leave(None);
     }
-    let is_finished = matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
+    let is_finished = pod.has_finished();
     let mut owners = pod.list("/metadata/ownerReferences").iter();
     let controller = owners
         .find(|owner| owner.get("controller").and_then(Value::as_bool) == Some(true))

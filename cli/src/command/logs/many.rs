@@ -74,7 +74,7 @@ pub(super) async fn follow_all(
             }
         }
         is_first = false;
-        let is_finished = |pod: &Object| matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
+        let is_finished = Object::has_finished;
         if streams.is_empty() && wanted.iter().copied().all(is_finished) && !(waits && wanted.is_empty()) {
             return Ok(());
         }

@@ -22,7 +22,7 @@ pub(super) fn waits_for(pod: &Object, container: &str) -> Option<String> {
         ("", [only]) => name_of(only),
         (name, _) => name.to_owned(),
     };
-    let is_finished = matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
+    let is_finished = pod.has_finished();
     if is_finished || !pod.all_containers().map(name_of).any(|name| name == container) {
         // The server explains an unknown or missing container name.
         return None;

@@ -174,7 +174,7 @@ fn has_controller(object: &Object) -> bool {
 
 fn has_finished(object: &Object) -> bool {
     match (object.api_version(), object.kind()) {
-        ("v1", "Pod") => matches!(object.text("/status/phase"), "Succeeded" | "Failed"),
+        ("v1", "Pod") => object.has_finished(),
         ("batch/v1", "Job") => object.list("/status/conditions").iter().any(|condition| {
             matches!(condition["type"].as_str(), Some("Complete" | "Failed")) && condition["status"] == "True"
         }),
