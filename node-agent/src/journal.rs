@@ -73,8 +73,8 @@ pub(crate) struct LocalClaim {
 pub(crate) struct ContainerJournal {
     /// Number of the latest run, from 0.
     pub(crate) attempt: u32,
-    /// Runs below this number do not count: those of an init container in an earlier sandbox, runs stopped because
-    /// the image changed, and starts that were cut off.
+    /// Runs below this number do not count: those of an init container in an earlier sandbox, and runs stopped because
+    /// the image changed.
     pub(crate) floor: u32,
     /// Latest run that the agent has stopped before its work was done: a probe had failed, or its sandbox was lost.
     pub(crate) interrupted: Option<u32>,
