@@ -287,7 +287,9 @@ impl OperationContext {
                     drop(permit);
                     return self.run_start_hook(&order, &container_id, &target.name).await;
                 }
-                self.start_container(&order, &container_id, &target.name, permit).await
+                let uninterrupted = self.permits.uninterrupted().await;
+                self.start_container(&order, &container_id, &target.name, permit, uninterrupted)
+                    .await
             }
             Operation::StopContainers { container_ids, grace } => {
                 self.stop_containers(order, container_ids, grace).await

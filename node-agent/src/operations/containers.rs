@@ -1,6 +1,6 @@
 //! Starts and stops containers, with their postStart and preStop hooks.
 
-use super::permits::Permit;
+use super::permits::{Permit, Uninterrupted};
 use super::{OperationContext, Order, OrderFailure, failure, of_runtime};
 use crate::events::PodEvent;
 use crate::hooks;
@@ -8,9 +8,9 @@ use crate::limits;
 use crate::mounts::is_mount_point;
 use crate::paths::blocking;
 use crate::plugins::devices::DeviceError;
-use crate::pod::hosts;
 use crate::pod::machine::{grace_seconds, is_sidecar};
 use crate::pod::spec::{all_containers, spec_of};
+use crate::pod::{CREATE_CONTAINER_ERROR, hosts};
 use crate::runtime::{ContainerConfig, ImageDetails, ImageUser, SandboxConfig, Security, SecurityProfile};
 use crate::volume::{self, nfs::NfsMount};
 use std::collections::BTreeMap;
@@ -90,11 +90,12 @@ impl OperationContext {
             self.write_hosts_file(order, &container)?;
             self.make_mount_places(order, &container).await?;
             self.provide_devices(order, &mut container).await?;
+            let uninterrupted = self.permits.uninterrupted().await;
             let created = self.runtime.create_container(sandbox_id, sandbox, &container).await;
-            created.map_err(of_runtime("CreateContainerError"))
+            Ok((created.map_err(of_runtime(CREATE_CONTAINER_ERROR))?, uninterrupted))
         };
-        let id = match made.await {
-            Ok(id) => id,
+        let (id, uninterrupted) = match made.await {
+            Ok(made) => made,
             Err(failure) => return Err(self.not_created(order, &name, failure).await),
         };
         let message = format!("Created container: {name}");
@@ -102,7 +103,7 @@ impl OperationContext {
         if let Err(error) = self.layout.logs().link(&order.identity, (&name, attempt), &id) {
             tracing::warn!(pod = %order.identity, %error, "log collectors will not find the container's log");
         }
-        self.start_container(order, &id, &name, permit).await
+        self.start_container(order, &id, &name, permit, uninterrupted).await
     }
 
     pub(super) async fn kill_containers(&self, order: &Order, ids: &[String]) -> Result<(), OrderFailure> {
@@ -352,12 +353,11 @@ impl OperationContext {
         id: &str,
         name: &str,
         permit: Permit,
+        uninterrupted: Uninterrupted<'_>,
     ) -> Result<(), OrderFailure> {
-        let started = self
-            .permits
-            .without_interruption(self.runtime.start_container(id))
-            .await;
-        // A start that the runtime's death has cut off is repeated with the same mounts.
+        let started = self.runtime.start_container(id).await;
+        drop(uninterrupted);
+        // A start that the runtime's death has cut off can be repeated with the same mounts.
         if started.is_ok() || self.runtime.has_ended(id).await.unwrap_or(false) {
             self.release_sub_paths(order, name).await;
         }

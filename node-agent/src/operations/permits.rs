@@ -6,9 +6,12 @@ use crate::per_namespace::PerNamespace;
 use crate::pod::Operation;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, RwLock, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, RwLock, RwLockReadGuard, Semaphore};
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
+
+/// Delays the agent's stop while it is held.
+pub(super) type Uninterrupted<'a> = RwLockReadGuard<'a, ()>;
 
 /// Held while an operation runs. It counts for a limited time only, so that an operation that hangs does not hold up those of other
 /// pods.
@@ -106,14 +109,13 @@ impl Permits {
         self.pulls.take(namespace, limits::PULL_PERMIT_PERIOD).await
     }
 
-    /// Runs a call for which [`Permits::drain`] waits. containerd fails a container whose start is cancelled, and a pod that never
-    /// restarts fails with it.
-    pub(super) async fn without_interruption<T>(&self, call: impl Future<Output = T>) -> T {
-        let _running = self.uninterrupted.read().await;
-        call.await
+    /// Returns a guard for which [`Permits::drain`] waits. It covers a container's creation and start: a pod that never restarts fails
+    /// if they are interrupted.
+    pub(super) async fn uninterrupted(&self) -> Uninterrupted<'_> {
+        self.uninterrupted.read().await
     }
 
-    /// Waits up to [`limits::START_DRAIN_TIMEOUT`] for such calls to end. If they do, no further one begins.
+    /// Waits up to [`limits::START_DRAIN_TIMEOUT`] until all such guards are dropped. If they are, no further one is given out.
     pub(crate) async fn drain(&self) {
         if let Ok(closed) = tokio::time::timeout(limits::START_DRAIN_TIMEOUT, self.uninterrupted.write()).await {
             #[expect(clippy::mem_forget, reason = "the lock stays taken until the agent has gone")]
@@ -152,13 +154,16 @@ mod tests {
         let limit = limits::START_DRAIN_TIMEOUT;
         for (start_takes, stop_takes, is_closed) in [(limit / 2, limit / 2, true), (limit * 2, limit, false)] {
             let (permits, began) = (Permits::default(), Instant::now());
-            let start = permits.without_interruption(tokio::time::sleep(start_takes));
+            let start = async {
+                let _guard = permits.uninterrupted().await;
+                tokio::time::sleep(start_takes).await;
+            };
             let stop = async {
                 permits.drain().await;
                 began.elapsed()
             };
             assert_eq!(futures::future::join(start, stop).await.1, stop_takes);
-            let next = tokio::time::timeout(limit, permits.without_interruption(async {}));
+            let next = tokio::time::timeout(limit, permits.uninterrupted());
             assert_eq!(next.await.is_err(), is_closed);
         }
     }

@@ -8,7 +8,7 @@ use crate::time::{Now, Tick};
 use trireme_proto::api::core::v1::Container;
 
 /// Exit code of a process that was killed, and of a run that disappeared from the runtime.
-const KILLED_EXIT_CODE: i32 = 137;
+pub(crate) const KILLED_EXIT_CODE: i32 = 137;
 /// Reason of an end for which the kernel killed any process of the container.
 const OOM_KILLED: &str = "OOMKilled";
 
@@ -17,7 +17,7 @@ const OOM_KILLED: &str = "OOMKilled";
 pub(crate) enum Run<'a> {
     /// The container has not run.
     Never,
-    /// Created but not started.
+    /// Created, and not started as far as the runtime knows.
     Created(&'a ContainerInfo),
     /// Running.
     Running(&'a ContainerInfo),
@@ -82,21 +82,39 @@ pub(crate) fn record_observations(journal: &mut PodJournal, containers: &[Contai
             .any(|container| container.name == *name && container.attempt == entry.attempt);
         let has_ended = entry.last.as_ref().is_some_and(|last| last.attempt == entry.attempt);
         if !is_listed && !has_ended {
-            let end = ContainerEnd {
-                attempt: entry.attempt,
-                exit_code: KILLED_EXIT_CODE,
-                reason: "ContainerStatusUnknown".to_owned(),
-                message: "the container disappeared from the runtime".to_owned(),
-                started_at: now.wall,
-                finished_at: now.wall,
-                ..ContainerEnd::default()
-            };
+            let end = unknown_end(entry.attempt, "the container disappeared from the runtime", now);
             restart::note_loss(entry, end, now.tick);
         }
         // An end before the last boot has no monotonic time.
         if let (Some(end), None) = (&entry.last, entry.ended_at) {
             entry.ended_at = Some(now.tick_of(end.finished_at));
         }
+    }
+}
+
+/// Counts a created container as a run with an unknown outcome.
+pub(crate) fn record_interrupted_start(journal: &mut PodJournal, container: &ContainerInfo, now: Now) {
+    let message = "the start was interrupted; the program may have run, and the restart policy forbids a second run";
+    let end = ContainerEnd {
+        container_id: container.id.clone(),
+        image: container.image.clone(),
+        image_id: container.image_id.clone(),
+        ..unknown_end(container.attempt, message, now)
+    };
+    let entry = journal.containers.entry(container.name.clone()).or_default();
+    entry.attempt = entry.attempt.max(container.attempt);
+    restart::note_loss(entry, end, now.tick);
+}
+
+fn unknown_end(attempt: u32, message: &str, now: Now) -> ContainerEnd {
+    ContainerEnd {
+        attempt,
+        exit_code: KILLED_EXIT_CODE,
+        reason: "ContainerStatusUnknown".to_owned(),
+        message: message.to_owned(),
+        started_at: now.wall,
+        finished_at: now.wall,
+        ..ContainerEnd::default()
     }
 }
 
@@ -152,14 +170,15 @@ pub(crate) fn newest_run<'a>(
         (container.attempt, has_started, &container.id)
     };
     let newest = of_name.max_by_key(|container| order(container));
+    let last = entry.and_then(|entry| entry.last.as_ref());
+    let has_ended = |container: &ContainerInfo| last.is_some_and(|end| end.attempt >= container.attempt);
     match newest {
-        Some(container) if container.state == ContainerState::Created => Run::Created(container),
         // Treat an unknown state as running, so that the container is never started twice.
-        Some(container) if container.state != ContainerState::Exited => Run::Running(container),
-        Some(_) | None => match entry.and_then(|entry| entry.last.as_ref()) {
-            Some(end) => Run::Ended(end),
-            None => Run::Never,
-        },
+        Some(container) if may_run(container) => Run::Running(container),
+        Some(container) if container.state == ContainerState::Created && !has_ended(container) => {
+            Run::Created(container)
+        }
+        Some(_) | None => last.map_or(Run::Never, Run::Ended),
     }
 }
 

@@ -40,6 +40,9 @@ use trireme_proto::api::node::v1::RuntimeClass;
 use trireme_proto::api::resource::v1::ResourceClaim;
 use trireme_proto::api::storage::v1::{CsiDriver, VolumeAttachment};
 
+/// Reason of a start that failed while the runtime created the container. The container can exist, but has not run.
+pub(crate) const CREATE_CONTAINER_ERROR: &str = "CreateContainerError";
+
 /// Wanted state of a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {

@@ -3,6 +3,7 @@
 
 mod claims;
 mod image_volumes;
+mod interrupted_starts;
 mod resizing;
 
 use super::machine::plan;
@@ -852,10 +853,7 @@ fn a_surplus_sandbox_of_a_crashed_agent_is_removed() {
 
 #[test]
 fn a_container_that_was_made_but_not_started_is_started() {
-    let mut world = World::new(mk_pod("Always", vec![mk_container("a")]));
-    world.settle();
-    world.observed.containers[0].state = ContainerState::Created;
-    assert_eq!(world.settle(), ["start a"]);
+    assert_eq!(made_but_not_started("Always").settle(), ["start a"]);
 }
 
 /// Creates a pod whose agent died between creating and starting the container.
@@ -878,7 +876,7 @@ fn a_container_that_was_never_started_does_not_hold_up_the_end() {
 
 #[test]
 fn a_container_that_was_never_started_runs_after_its_sandbox_was_lost() {
-    let mut world = made_but_not_started("Never");
+    let mut world = made_but_not_started("OnFailure");
     world.observed.journal = world.plan().journal;
     world.observed.sandboxes[0].state = SandboxState::NotReady;
     assert_eq!(

@@ -229,6 +229,7 @@ impl<'a> Machine<'a> {
         if self.journal.finished.is_some() {
             return self.wind_down(pod);
         }
+        self.end_interrupted_starts(pod);
         self.journal.has_data = true;
         let (node, mut volumes) = (self.input.node, spec_of(pod).volumes.iter());
         let is_export =
@@ -578,7 +579,7 @@ impl<'a> Machine<'a> {
                 .containers
                 .get(&container.name)
                 .map_or(0, |entry| entry.attempt);
-            container.state == ContainerState::Exited && container.attempt.saturating_add(spared) < newest
+            !may_run(container) && container.attempt.saturating_add(spared) < newest
         };
         self.input.observed.containers.iter().find(is_old).map(remove)
     }

@@ -4,12 +4,13 @@ use super::{Machine, grace_seconds, is_sidecar};
 use crate::journal::ContainerEnd;
 use crate::limits::TERMINATION_GRACE_MAX_SECONDS;
 use crate::pod::containers::{
-    Run, delays_restart_of_all, exit_code_of_init, has_other_image, hidden_until, newest_run, next_attempt,
+    KILLED_EXIT_CODE, Run, delays_restart_of_all, exit_code_of_init, has_other_image, hidden_until, newest_run,
+    next_attempt, record_interrupted_start,
 };
-use crate::pod::restart::{AfterEnd, RestartPolicy, can_restart_all, next_start, restart_delay};
-use crate::pod::spec::{container_config, image_volumes, pull_policy, sandbox_config, spec_of};
+use crate::pod::restart::{AfterEnd, RestartPolicy, after_end, can_restart_all, next_start, restart_delay};
+use crate::pod::spec::{all_containers, container_config, image_volumes, pull_policy, sandbox_config, spec_of};
 use crate::pod::status::Waiting;
-use crate::pod::{ImageObservation, Operation, PullPolicy, Scope, VolumeObservation, resize};
+use crate::pod::{CREATE_CONTAINER_ERROR, ImageObservation, Operation, PullPolicy, Scope, VolumeObservation, resize};
 use crate::runtime::{ContainerInfo, ContainerState, SandboxInfo};
 use std::time::Duration;
 use trireme_proto::api::core::v1::{Container, Pod};
@@ -33,6 +34,36 @@ fn exit_code_of(pod: &Pod, container: &Container, end: &ContainerEnd) -> i32 {
 }
 
 impl Machine<'_> {
+    /// Ends each created container whose start was interrupted and that must not run twice. If containerd dies just after a start, it
+    /// lists the container as only created, although its program has run.
+    pub(super) fn end_interrupted_starts(&mut self, pod: &Pod) {
+        // The shim of a plain process refuses a second start.
+        if !self.input.node.isolates_files() {
+            return;
+        }
+        let (spec, observed) = (spec_of(pod), self.input.observed);
+        let policy = RestartPolicy::parse(&spec.restart_policy);
+        let created = observed
+            .containers
+            .iter()
+            .filter(|info| info.state == ContainerState::Created);
+        for name in created.map(|info| &info.name) {
+            let failure = observed.failures.get(name);
+            let is_unsent = failure.is_some_and(|failure| failure.reason == CREATE_CONTAINER_ERROR);
+            // Debug containers are not among these, and never restart.
+            let may_repeat = all_containers(spec)
+                .filter(|container| container.name == *name)
+                .any(|container| after_end(container, policy, KILLED_EXIT_CODE) == AfterEnd::Restart);
+            if is_unsent || may_repeat || self.is_busy(&Scope::Container(name.clone())) {
+                continue;
+            }
+            if let Run::Created(info) = newest_run(self.journal.containers.get(name), &observed.containers, name) {
+                let info = info.clone();
+                record_interrupted_start(&mut self.journal, &info, self.input.now);
+            }
+        }
+    }
+
     pub(super) fn init_step(
         &mut self,
         pod: &Pod,
