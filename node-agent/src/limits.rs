@@ -298,6 +298,8 @@ pub(crate) const STREAM_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum size of an image archive's entry that is read into memory (index, manifest, configuration), in bytes.
 pub(crate) const IMAGE_METADATA_MAX_BYTES: u64 = 4 * 1024 * 1024;
+/// Maximum size of all such entries of an archive, counted at each use, in bytes. The archive's headers may have as many.
+pub(crate) const ARCHIVE_METADATA_MAX_BYTES: u64 = 32 * 1024 * 1024;
 /// Maximum number of files of one image.
 pub(crate) const IMAGE_FILES_MAX: usize = 1_000_000;
 /// Maximum unpacked size of one image, in bytes.
@@ -347,6 +349,10 @@ pub(crate) const RUNTIME_ANSWER_MAX_BYTES: usize = 128 * 1024 * 1024;
 pub(crate) const MESSAGE_MAX_BYTES: usize = 16 * 1024;
 /// Size that the messages of one state may have over all containers of a pod, in bytes.
 pub(crate) const STATE_MESSAGES_MAX_BYTES: usize = 128 * 1024;
+/// Maximum number of groups of a user that a container's status shows. An image can define any number.
+pub(crate) const STATUS_GROUPS_MAX: usize = 64;
+/// Maximum number of a pod's volumes that get a second mount for backup tools. Each mount slows the starts of all containers.
+pub(crate) const SHOWN_VOLUMES_PER_POD_MAX: usize = 32;
 /// Size that the files in memory may have in a pod with a lower memory limit, in bytes.
 pub(crate) const MEMORY_FILES_MIN_BYTES: usize = 1024 * 1024;
 /// Maximum number of different tokens in the volumes of one pod.
@@ -387,6 +393,8 @@ pub(crate) const SHIM_START_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const CONTAINERD_START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Period for checking the agent's containerd.
 pub(crate) const CONTAINERD_PROBE_PERIOD: Duration = Duration::from_secs(2);
+/// Period for detecting lost entries of pods and of the tunnel in the table of neighbours.
+pub(crate) const NEIGHBOURS_POLL_PERIOD: Duration = Duration::from_secs(5);
 /// Period for comparing pods' interfaces with the runtime's sandboxes.
 pub(crate) const POD_NETWORK_CHECK_PERIOD: Duration = Duration::from_secs(60);
 /// Time in which a link of the host gets its addresses and routes back. Then the ways to other nodes are restored.
@@ -405,6 +413,8 @@ pub(crate) const NODE_ADDRESS_MISSES_MAX: u32 = 5;
 pub(crate) const NODE_ADDRESS_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Period for looking up the ports on which programs of the machine listen.
 pub(crate) const HOST_PORTS_PERIOD: Duration = Duration::from_secs(30);
+/// Number of these periods for which an ordinary user can take a closed port back from a service.
+pub(crate) const USER_PORT_MISSED_SCANS_MAX: u32 = 120;
 /// Period for making sure that the machine has the cluster's DNS address.
 pub(crate) const DNS_ADDRESS_CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// Time for which clients may remember an answer about the cluster's names, in seconds.
@@ -482,6 +492,10 @@ pub(crate) const POLICY_UNCHECKED_MEMBERS_MAX: usize = 25_000;
 pub(crate) const SERVICE_ENTRIES_PER_NAMESPACE_MAX: usize = 1_000_000;
 /// Machines on the node's links, of one address family, to which the pods of a namespace can open connections at a time.
 pub(crate) const NEXT_HOPS_PER_NAMESPACE_MAX: u32 = 2_048;
+/// The same for all namespaces together. It is half of the table of neighbours.
+pub(crate) const NEXT_HOPS_SHARED_MAX: u32 = 16_384;
+/// Machines that each namespace still reaches while others use all of those.
+pub(crate) const NEXT_HOPS_RESERVED_PER_NAMESPACE: u32 = 32;
 /// Time for which such a machine counts. The kernel searches for a neighbour for 3 s.
 pub(crate) const NEXT_HOP_COUNTED_SECONDS: u32 = 4;
 /// Time for which a pod's start waits for its network policies before it fails and is tried again.

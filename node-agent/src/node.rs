@@ -7,6 +7,7 @@ use crate::huge_pages::{self, HugePages};
 use crate::limits;
 use crate::network::PortScanner;
 use crate::network::plan::Protocol;
+use crate::network::state::SharedNetwork;
 use crate::pod::resources::{Amounts, MILLI_PER_UNIT};
 use crate::pressure::node_conditions;
 use crate::runtime::{HandlerFeatures, RuntimeFeatures, RuntimeVersion};
@@ -119,7 +120,7 @@ pub(crate) fn object(
     // Pods of the process runtime listen on the machine, too, so its own ports cannot be told from theirs.
     if config.runtime != RuntimeChoice::Process {
         annotations.extend(port_annotations(
-            &mut PortScanner::default(),
+            &mut PortScanner::load(&config.data_dir),
             addresses,
             config.tunnel_port(),
         ));
@@ -186,12 +187,24 @@ fn port_annotations(
 }
 
 /// Keeps the machine's ports in the Node object up to date: programs also start after the agent.
-pub(crate) async fn keep_ports_listed(addresses: Vec<IpAddr>, tunnel_port: Option<u16>, node: watch::Sender<Node>) {
-    let mut scanner = PortScanner::default();
+pub(crate) async fn keep_ports_listed(
+    mut scanner: PortScanner,
+    network: SharedNetwork,
+    addresses: Vec<IpAddr>,
+    tunnel_port: Option<u16>,
+    node: watch::Sender<Node>,
+) {
     loop {
         tokio::time::sleep(limits::HOST_PORTS_PERIOD).await;
+        scanner.users.set_services(&network.read(), &addresses);
         let (addresses, mut moved) = (addresses.clone(), scanner.clone());
-        let scan = move || (port_annotations(&mut moved, &addresses, tunnel_port), moved);
+        let scan = move || {
+            let found = port_annotations(&mut moved, &addresses, tunnel_port);
+            if let Err(error) = moved.users.save() {
+                tracing::warn!(%error, "cannot record the ports of the machine's users");
+            }
+            (found, moved)
+        };
         let Ok((found, after)) = tokio::task::spawn_blocking(scan).await else {
             continue;
         };
@@ -381,7 +394,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn ports_are_reported_while_the_agent_runs() {
         let (node, mut reported) = watch::channel(Node::default());
-        let _task = tokio::spawn(keep_ports_listed(Vec::new(), Some(8472), node));
+        let directory = tempfile::tempdir().unwrap();
+        let (scanner, network) = (PortScanner::load(directory.path()), SharedNetwork::default());
+        let _task = tokio::spawn(keep_ports_listed(scanner, network, Vec::new(), Some(8472), node));
         reported.changed().await.unwrap();
         let annotations = reported.borrow().metadata.clone().unwrap().annotations;
         assert_eq!(annotations[HOST_UDP_PORTS_ANNOTATION], "8472");

@@ -9,7 +9,7 @@ use crate::config_file::Daemon;
 const SERVER_DATA: [&str; 6] = ["admin.kubeconfig", "audit", "pki", "programs", "server.json", "store"];
 
 /// Files and directories that an agent makes in its data directory, except the persistent volumes.
-const AGENT_DATA: [&str; 22] = [
+const AGENT_DATA: [&str; 23] = [
     "agent-programs",
     "announced-addresses",
     "arriving-images",
@@ -31,6 +31,7 @@ const AGENT_DATA: [&str; 22] = [
     "pods",
     "process",
     "service-table",
+    "user-ports",
     "volumes.used",
 ];
 

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use super::plan::Protocol;
 use super::pods::enable_forwarding;
 use super::range::AddressRange;
+use super::user_ports::{Listener, UserPorts};
 
 /// Holds one lock file for each network namespace.
 const LOCK_DIRECTORY: &str = "/run/trireme";
@@ -53,10 +54,19 @@ const CHOSEN_PORTS_MIN: u16 = 32_768;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PortScanner {
     /// UDP ports of the previous scan.
-    earlier_udp: Option<BTreeSet<u16>>,
+    earlier_udp: Option<BTreeSet<Listener>>,
+    pub(crate) users: UserPorts,
 }
 
 impl PortScanner {
+    /// Returns a scanner that knows the users' ports of the previous agent.
+    pub(crate) fn load(data_dir: &Path) -> Self {
+        Self {
+            earlier_udp: None,
+            users: UserPorts::load(data_dir.join("user-ports")),
+        }
+    }
+
     /// Returns the TCP or UDP ports on which programs of this machine listen, at one of `addresses` or at every address.
     pub(crate) fn scan(&mut self, addresses: &[IpAddr], protocol: Protocol) -> BTreeSet<u16> {
         let (tables, state) = if protocol == Protocol::Udp {
@@ -74,16 +84,19 @@ impl PortScanner {
         self.choose(ports, protocol)
     }
 
-    fn choose(&mut self, mut ports: BTreeSet<u16>, protocol: Protocol) -> BTreeSet<u16> {
+    fn choose(&mut self, mut ports: BTreeSet<Listener>, protocol: Protocol) -> BTreeSet<u16> {
         // The socket of a UDP client looks like that of a server, such as WireGuard, but does not last.
         if protocol == Protocol::Udp
             && let Some(earlier) = self.earlier_udp.replace(ports.clone())
         {
-            ports.retain(|port| *port < CHOSEN_PORTS_MIN || earlier.contains(port));
+            ports.retain(|listener| listener.port < CHOSEN_PORTS_MIN || earlier.contains(listener));
         }
+        ports.retain(|listener| self.users.permits(protocol, *listener));
         let mut ports = Vec::from_iter(ports);
-        ports.sort_by_key(|port| NODE_PORTS.contains(port));
-        ports.into_iter().take(HOST_PORTS_MAX).collect()
+        ports.sort_by_key(|listener| (NODE_PORTS.contains(&listener.port), listener.is_unprivileged()));
+        ports.truncate(HOST_PORTS_MAX);
+        self.users.record(protocol, &ports);
+        ports.into_iter().map(|listener| listener.port).collect()
     }
 }
 
@@ -134,7 +147,7 @@ fn in_memory(address: IpAddr) -> String {
 }
 
 /// Listening ports in a table of the kernel.
-fn listening(table: &str, address: IpAddr, state: &'static str) -> impl Iterator<Item = u16> {
+fn listening(table: &str, address: IpAddr, state: &'static str) -> impl Iterator<Item = Listener> {
     let own = in_memory(address);
     let trusted = [0, nix::unistd::geteuid().as_raw()];
     let is_met = move |socket: &ListeningSocket<'_>| {
@@ -143,7 +156,9 @@ fn listening(table: &str, address: IpAddr, state: &'static str) -> impl Iterator
         let counts = trusted.contains(&socket.user) || !NODE_PORTS.contains(&socket.port);
         counts && (is_everywhere || socket.address == own)
     };
-    listening_sockets(table, state).filter(is_met).map(|socket| socket.port)
+    listening_sockets(table, state)
+        .filter(is_met)
+        .map(|ListeningSocket { port, user, .. }| Listener { port, user })
 }
 
 /// The right to write what the agents of one network namespace share. It ends with the process.
@@ -245,6 +260,21 @@ fn set(name: &str, value: u64, is_enough: impl Fn(u64) -> bool) {
 mod tests {
     use super::*;
 
+    fn of_user(user: u32, ports: impl IntoIterator<Item = u16>) -> BTreeSet<Listener> {
+        ports.into_iter().map(|port| Listener { port, user }).collect()
+    }
+
+    #[test]
+    fn a_user_hides_no_system_port_and_gains_none_by_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut scanner = PortScanner::load(directory.path());
+        let listeners = &of_user(1000, 2000..2100) | &of_user(0, [6443]);
+        assert!(scanner.choose(listeners, Protocol::Tcp).contains(&6443));
+        scanner.users.save().unwrap();
+        let chosen = PortScanner::load(directory.path()).choose(of_user(1000, [2000, 8080]), Protocol::Tcp);
+        assert_eq!(chosen, BTreeSet::from([2000]));
+    }
+
     #[test]
     fn the_loopback_address_is_found() {
         assert!(addresses().contains(&"127.0.0.1".parse().unwrap()));
@@ -255,14 +285,17 @@ mod tests {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = socket.local_addr().unwrap().port();
         let tables = std::fs::read_to_string("/proc/thread-self/net/tcp").unwrap();
-        let at = |address: &str| listening(&tables, address.parse().unwrap(), LISTENING).any(|found| found == port);
+        let at =
+            |address: &str| listening(&tables, address.parse().unwrap(), LISTENING).any(|found| found.port == port);
         assert!(at("127.0.0.1") && !at("192.0.2.1"));
         let inodes = |address: &str| inodes_at(address.parse().unwrap(), port).len();
         assert_eq!((inodes("127.0.0.1"), inodes("127.0.0.2"), inodes("::1")), (1, 0, 0));
         let table = "  sl  local_address                         remote_address                        st\n\
             0: 00000000000000000000000000000000:0016 00000000000000000000000000000000:0000 0A 00000000\n\
             1: 00000000000000000000000000000000:0017 00000000000000000000000000000000:0000 01 00000000\n";
-        let found: Vec<u16> = listening(table, "192.0.2.1".parse().unwrap(), LISTENING).collect();
+        let found: Vec<u16> = listening(table, "192.0.2.1".parse().unwrap(), LISTENING)
+            .map(|found| found.port)
+            .collect();
         assert_eq!(found, [22], "open at every address, and listening");
     }
 
@@ -278,14 +311,14 @@ mod tests {
     #[test]
     fn a_high_udp_port_counts_if_it_lasts() {
         let mut scanner = PortScanner::default();
-        let mut scan = |ports: [u16; 3]| Vec::from_iter(scanner.choose(ports.into(), Protocol::Udp));
+        let mut scan = |ports: [u16; 3]| Vec::from_iter(scanner.choose(of_user(0, ports), Protocol::Udp));
         assert_eq!(scan([53, 40_000, 51_820]), [53, 40_000, 51_820]);
         assert_eq!(scan([123, 40_001, 51_820]), [123, 51_820]);
     }
 
     #[test]
     fn health_checks_do_not_hide_a_program() {
-        let chosen = PortScanner::default().choose(NODE_PORTS.chain([22, 61_000]).collect(), Protocol::Tcp);
+        let chosen = PortScanner::default().choose(of_user(0, NODE_PORTS.chain([22, 61_000])), Protocol::Tcp);
         assert_eq!(chosen.len(), HOST_PORTS_MAX);
         assert!(chosen.contains(&22) && chosen.contains(&61_000));
     }

@@ -21,6 +21,7 @@ pub mod pods;
 pub mod range;
 mod service_proxy;
 pub mod state;
+mod user_ports;
 
 use sha2::{Digest as _, Sha256};
 use std::fmt;

@@ -3,6 +3,7 @@
 use super::Driver;
 use crate::agent::pods::PodState;
 use crate::config::{AgentConfig, RuntimeChoice};
+use crate::network::PortScanner;
 use crate::network::local::{LocalPod, ObjectState};
 use crate::pod::spec::spec_of;
 use crate::runtime::SandboxState;
@@ -15,8 +16,9 @@ impl Driver {
         // The ports of plain processes would count as the machine's.
         if config.runtime != RuntimeChoice::Process {
             let (addresses, node) = (self.context.node.addresses.clone(), self.node.clone());
-            self.session
-                .spawn(crate::node::keep_ports_listed(addresses, config.tunnel_port(), node));
+            let (scanner, network) = (PortScanner::load(&config.data_dir), self.context.network.clone());
+            let listing = crate::node::keep_ports_listed(scanner, network, addresses, config.tunnel_port(), node);
+            self.session.spawn(listing);
         }
     }
 
