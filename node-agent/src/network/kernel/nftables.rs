@@ -354,6 +354,7 @@ const CONNECTION_DESTINATION_V6: u32 = 22;
 // Bits of a connection's state and status.
 const STATE_ESTABLISHED: u32 = 1 << 1;
 const STATE_RELATED: u32 = 1 << 2;
+const STATUS_MASQUERADED: u32 = 1 << 4;
 const STATUS_REDIRECTED: u32 = 1 << 5;
 /// Index of the loopback interface in every network namespace.
 const LOOPBACK: u32 = 1;
@@ -416,6 +417,7 @@ impl Expressions<'_, '_> {
                 self.compare(EQUAL, &[0]);
             }
             Match::Redirected => self.connection(CONNECTION_STATUS, STATUS_REDIRECTED),
+            Match::Translated => self.connection(CONNECTION_STATUS, STATUS_MASQUERADED | STATUS_REDIRECTED),
             Match::ToThisMachine => {
                 self.route(ROUTE_TYPE, ROUTE_TO_DESTINATION);
                 self.compare(EQUAL, &ROUTE_LOCAL.to_ne_bytes());
@@ -428,6 +430,7 @@ impl Expressions<'_, '_> {
                 self.quoted_destination(EQUAL, *address);
             }
             Match::IcmpType(number) => self.icmp_type(*number),
+            Match::TooBig => self.too_big(),
             Match::QuotesOtherThan(address) => self.quoted_destination(NOT_EQUAL, *address),
             Match::NextHopFits { set, seconds } => self.add_next_hop(set, *seconds),
             Match::NotFromLoopback => {
@@ -470,6 +473,18 @@ impl Expressions<'_, '_> {
         self.compare(EQUAL, &[protocol]);
         self.payload_at(TRANSPORT_HEADER, 0, 1, REGISTER);
         self.compare(EQUAL, &[number]);
+    }
+
+    /// Requires "fragmentation needed" (RFC 792) or "packet too big" (RFC 4443).
+    fn too_big(&mut self) {
+        match self.family {
+            Family::V4 => {
+                self.icmp_type(3);
+                self.payload_at(TRANSPORT_HEADER, 1, 1, REGISTER);
+                self.compare(EQUAL, &[4]);
+            }
+            Family::V6 => self.icmp_type(2),
+        }
     }
 
     /// Compares the destination of the packet in an ICMP error.

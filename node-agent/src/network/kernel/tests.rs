@@ -9,7 +9,7 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 
 use super::{Kernel, Monitor, end_flows, stopping_chains};
-use crate::limits::NEXT_HOPS_PER_NAMESPACE_MAX;
+use crate::limits::{NEXT_HOPS_PER_NAMESPACE_MAX, NEXT_HOPS_RESERVED_PER_NAMESPACE, NEXT_HOPS_SHARED_MAX};
 use crate::network::announcer::checksum;
 use crate::network::lab::{Call, Lab, Reply, caller_address, serve};
 use crate::network::plan::Protocol;
@@ -608,20 +608,60 @@ fn a_scan_of_the_link_takes_only_its_namespaces_share_of_neighbours() {
     }
 }
 
+#[test]
+fn a_namespace_has_only_its_reserve_while_others_use_the_shared_neighbours() {
+    let Some(lab) = Lab::new() else { return };
+    write_pods(&lab);
+    let table = crate::network::plan::pod_table::table_name("node-4");
+    let hosts = |link: &str, count: u32| link.parse::<ipnet::IpNet>().unwrap().hosts().take(count as usize);
+    let of_others: Vec<String> = hosts("10.65.0.0/16", NEXT_HOPS_SHARED_MAX)
+        .map(|host| host.to_string())
+        .collect();
+    for command in [
+        &format!(
+            "nft add element ip {table} shared-next-hops {{ {} }}",
+            of_others.join(", ")
+        ),
+        "ip route add 10.66.0.0/16 dev eth0",
+        "nft add table ip link",
+        "nft add chain ip link out { type filter hook postrouting priority 0 ; }",
+        "nft add rule ip link out ip daddr 10.66.0.0/16 counter drop",
+    ] {
+        lab.node.command(command);
+    }
+    lab.end(A).run(move || {
+        let socket = UdpSocket::bind((A, 0)).unwrap();
+        for host in hosts("10.66.0.0/16", 2 * NEXT_HOPS_RESERVED_PER_NAMESPACE) {
+            socket.send_to(b"?", (host, 9)).unwrap();
+        }
+    });
+    let counted = lab.node.command("nft list table ip link");
+    assert!(
+        counted.contains(&format!("packets {NEXT_HOPS_RESERVED_PER_NAMESPACE} ")),
+        "{counted}"
+    );
+}
+
 /// Tells a host that its echo reply to `target` was larger than 1,300 bytes.
 fn send_too_big(host: IpAddr, target: IpAddr) {
-    let (domain, protocol, mut message) = match (host, target) {
+    let message = match (host, target) {
         (IpAddr::V4(host), IpAddr::V4(target)) => {
             let headers = [3, 4, 0, 0, 0, 0, 5, 20, 0x45, 0, 5, 220, 0, 0, 0x40, 0, 64, 1, 0, 0];
-            let message = [&headers[..], &host.octets(), &target.octets(), &[0; 8]].concat();
-            (Domain::IPV4, socket2::Protocol::ICMPV4, message)
+            [&headers[..], &host.octets(), &target.octets(), &[0; 8]].concat()
         }
         (IpAddr::V6(host), IpAddr::V6(target)) => {
             let headers = [2, 0, 0, 0, 0, 0, 5, 20, 0x60, 0, 0, 0, 5, 180, 58, 64];
-            let message = [&headers[..], &host.octets(), &target.octets(), &[129], &[0; 7]].concat();
-            (Domain::IPV6, socket2::Protocol::ICMPV6, message)
+            [&headers[..], &host.octets(), &target.octets(), &[129], &[0; 7]].concat()
         }
         _ => panic!("{host} and {target} differ in their family"),
+    };
+    send_icmp(host, message);
+}
+
+fn send_icmp(host: IpAddr, mut message: Vec<u8>) {
+    let (domain, protocol) = match host {
+        IpAddr::V4(_) => (Domain::IPV4, socket2::Protocol::ICMPV4),
+        IpAddr::V6(_) => (Domain::IPV6, socket2::Protocol::ICMPV6),
     };
     // For IPv6, the kernel replaces it.
     let sum = checksum(&message);
@@ -642,5 +682,32 @@ fn a_pod_lowers_only_the_path_mtu_to_itself() {
         let is_lowered = |to: IpAddr| lab.node.command(&format!("ip route get {to}")).contains("mtu 1300");
         assert!((0..1_000).any(|_| is_lowered(own)), "{own}");
         assert!(!is_lowered(other_node) && !is_lowered(other_pod), "{node}");
+    }
+}
+
+#[test]
+fn a_masqueraded_pod_does_not_lower_the_path_mtu_between_nodes() {
+    let ends = [NODE, "10.77.0.2", OUTSIDE, A].map(address);
+    for (state, [node, other_node, outside, own], echo_request) in [
+        (cases::state([]), ends, 8),
+        (cases::in_ipv6(cases::state([])), ends.map(cases::twin), 128),
+    ] {
+        let Some(lab) = Lab::new() else { return };
+        let mut plan = ServicePlan::new("here", TABLE_NAME).guard_tunnel(8472);
+        plan.update(&state, &all_changes(), &BTreeSet::from([node]));
+        write_plan(&lab, plan.tables_mut());
+        assert!(lab.node.command("nft list ruleset").contains("snat,dnat"));
+        let lowers = |host: IpAddr| {
+            lab.end(A).run(move || {
+                send_icmp(host, vec![echo_request, 0, 0, 0, 0, 0, 0, 0]);
+                send_too_big(host, own);
+            });
+            lab.elsewhere
+                .command(&format!("ip route get {node}"))
+                .contains("mtu 1300")
+        };
+        assert!(!(0..CALLS).any(|_| lowers(other_node)), "{node}");
+        // A pod with a tunnel of its own needs this.
+        assert!((0..1_000).any(|_| lowers(outside)), "{node}");
     }
 }

@@ -16,6 +16,8 @@ const PRIORITY_ERRORS: i32 = -305;
 const PRIORITY_NEXT_HOPS: i32 = 2;
 /// Begins the names of a namespace's chain and set of next hops.
 const NEXT_HOPS_PREFIX: &str = "next-hops-";
+/// Ends the name of a namespace's set of reserved next hops. No namespace has a dot in its name.
+const RESERVED_SUFFIX: &str = ".reserved";
 
 fn within(field: Field, range: AddressRange) -> Match {
     Match::Range {
@@ -82,25 +84,32 @@ pub(super) fn limit_next_hops(table: &mut Table, pods: &[(&LocalPod, IpAddr)], p
         names.insert(name);
     }
     table.set_chain("next-hops", Some(filter(Hook::Forward, PRIORITY_NEXT_HOPS)), rules);
-    let is_unused = |name: &&String| name.starts_with(NEXT_HOPS_PREFIX) && !names.contains(*name);
+    let is_unused =
+        |name: &&String| name.starts_with(NEXT_HOPS_PREFIX) && !names.contains(name.trim_end_matches(RESERVED_SUFFIX));
     let unused: Vec<String> = table.sets().keys().filter(is_unused).cloned().collect();
     for name in unused {
         table.remove_chain(&name);
         table.remove_set(&name);
     }
+    let shared = add_next_hop_set(table, "shared-next-hops", limits::NEXT_HOPS_SHARED_MAX);
     for name in names {
-        let kind = SetKind::Dynamic {
-            size_max: limits::NEXT_HOPS_PER_NAMESPACE_MAX,
-        };
-        table.add_set(&name, &[Field::Destination], &[], kind);
-        let has_room = Match::NextHopFits {
-            set: name.clone(),
-            seconds: limits::NEXT_HOP_COUNTED_SECONDS,
-        };
+        let own = add_next_hop_set(table, &name, limits::NEXT_HOPS_PER_NAMESPACE_MAX);
+        let reserved = format!("{name}{RESERVED_SUFFIX}");
+        let reserved = add_next_hop_set(table, &reserved, limits::NEXT_HOPS_RESERVED_PER_NAMESPACE);
         let rules = vec![
-            Rule::new([has_room], Action::Accept),
+            Rule::new([own.clone(), shared.clone()], Action::Accept),
+            Rule::new([own, reserved], Action::Accept),
             Rule::new([], Action::Drop).comment("the namespace would fill the table of neighbours"),
         ];
         table.set_chain(&name, None, rules);
+    }
+}
+
+/// Adds a set of next hops. Returns the condition that a packet's next hop fits into it.
+fn add_next_hop_set(table: &mut Table, name: &str, size_max: u32) -> Match {
+    table.add_set(name, &[Field::Destination], &[], SetKind::Dynamic { size_max });
+    Match::NextHopFits {
+        set: name.to_owned(),
+        seconds: limits::NEXT_HOP_COUNTED_SECONDS,
     }
 }

@@ -956,6 +956,7 @@ fn refuse(condition: &Match, comment: &'static str) -> [Rule; 2] {
 }
 
 /// Drops arriving packets for the tunnel unless a node sent them. The packets in them can have any source address.
+/// Also keeps pods from lowering the path MTU between nodes, which decides that of the tunnel and of new pods.
 fn tunnel_rules(shape: &Shape, hook: Hook) -> Vec<Rule> {
     let Some(port) = shape.tunnel_port.filter(|_| hook == Hook::Prerouting) else {
         return Vec::new();
@@ -973,7 +974,12 @@ fn tunnel_rules(shape: &Shape, hook: Hook) -> Vec<Rule> {
         let matches = [vec![Match::Protocol(Protocol::Udp), Match::Ports(port, port)], sender].concat();
         Rule::new(matches, Action::Drop).comment("only nodes use the tunnel")
     });
-    rules.collect()
+    let errors = shape.pod_cidrs.iter().map(|pods| {
+        let to_node = address_in(Field::Destination, "nodes");
+        Rule::new([Match::TooBig, from(*pods), to_node, Match::Translated], Action::Drop)
+            .comment("pods do not lower the path MTU between nodes")
+    });
+    rules.chain(errors).collect()
 }
 
 /// Writes the chains that guard the tunnel's port. Its socket also gets broadcasts and multicasts, which [`tunnel_rules`] let pass.

@@ -265,6 +265,8 @@ pub(crate) enum Match {
     MidStream,
     /// The connection's destination was changed.
     Redirected,
+    /// The connection's source or destination was changed.
+    Translated,
     /// The destination is an address of this machine.
     ToThisMachine,
     /// A program on this machine listens at exactly the destination. Packets that the machine sends do not tell.
@@ -275,6 +277,8 @@ pub(crate) enum Match {
     Undelivered(IpAddr),
     /// The packet is an ICMP message of this type.
     IcmpType(u8),
+    /// The packet is an ICMP error that lowers a path MTU.
+    TooBig,
     /// The packet in an ICMP error has another destination than this one.
     QuotesOtherThan(IpAddr),
     /// A dynamic set has the packet's next hop, or has room for it. The kernel adds or renews the element.

@@ -271,12 +271,13 @@ impl Flow<'_> {
             | Match::MidStream
             | Match::Undelivered(_)
             | Match::IcmpType(_)
+            | Match::TooBig
             | Match::QuotesOtherThan(_)
             | Match::FromPod
             | Match::NoWayBack
             | Match::Unreachable => false,
             Match::NextHopFits { .. } => true,
-            Match::Redirected => self.is_redirected,
+            Match::Redirected | Match::Translated => self.is_redirected,
             Match::ToThisMachine => self.machine.addresses.contains(&self.packet.destination.ip()),
             Match::Answered => self.machine.listeners.contains(&self.packet.destination),
             Match::OpenedTo(address) => self.opened_to == *address,
