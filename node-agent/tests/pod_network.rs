@@ -329,6 +329,11 @@ fn pods_of_different_nodes_reach_each_other() {
 
         let forwarding = "bridge fdb show dev trireme-vxlan";
         assert!(near.command(forwarding).contains("dst 192.168.2.1"));
+        near.command("ip neighbour flush nud permanent");
+        wait("the entries of the pod and the tunnel are back", || {
+            let entries = near.command("ip neighbour show nud permanent");
+            entries.contains("veth") && entries.contains("trireme-vxlan")
+        });
         tell(&networks[0], 2, &[("far", "", "")]);
         wait("the way to a node that is gone is removed", || {
             !near.command(forwarding).contains("192.168.2.1") && !near.command("ip route").contains("10.1.3.0/24")

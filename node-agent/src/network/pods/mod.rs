@@ -7,6 +7,7 @@
 
 mod attachment;
 mod installation;
+mod neighbour_watch;
 mod netlink;
 mod next_hops;
 mod node_network;
@@ -35,6 +36,7 @@ use super::range::{self, AddressRange};
 use super::state::{Changes, Key, NetworkState, SharedNetwork};
 use crate::limits;
 use crate::runtime::Runtime;
+use neighbour_watch::NeighbourWatch;
 use netlink::{RouteChange, RouteWatch};
 use next_hops::NextHops;
 use routes::{NodeChanges, RouteStatus, Routes};
@@ -132,6 +134,9 @@ impl PodNetwork {
         let mut obstacles = BTreeSet::new();
         let mut hops = NextHops::default();
         let mut watch = watch_routes();
+        let mut neighbours = NeighbourWatch::default();
+        let mut polls = tokio::time::interval(limits::NEIGHBOURS_POLL_PERIOD);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_disturbed = false;
         loop {
             let changes = tokio::select! {
@@ -160,11 +165,19 @@ impl PodNetwork {
                     continue;
                 }
                 changes = subscription.changed() => changes,
+                _ = polls.tick() => {
+                    if neighbours.has_lost().await && !std::mem::replace(&mut is_disturbed, true) {
+                        checks.reset_after(limits::LINK_SETTLE_PERIOD);
+                    }
+                    continue;
+                }
             };
             let Some(changes) = self.node_changes(&network.read(), &changes) else {
                 continue;
             };
             if changes.all {
+                // The poll must know the restored entries before they are lost again.
+                polls.reset_immediately();
                 let ranges = network.read().settings.pod_cidrs.clone();
                 let known = std::mem::take(&mut obstacles);
                 obstacles = tokio::task::spawn_blocking(move || filter_obstacles(&ranges))

@@ -1,6 +1,6 @@
 //! Requests to the kernel about interfaces, addresses, routes and neighbours. The calls block, but never for long.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd as _, BorrowedFd};
@@ -48,6 +48,9 @@ const ROUTE_GROUPS: [u32; 2] = [7, 11];
 const HEADER_BYTES: usize = 16;
 /// Messages begin at multiples of this.
 const ALIGNMENT_BYTES: usize = 4;
+
+/// Index of the interface, address and hardware address.
+pub(super) type PermanentNeighbour = (u32, IpAddr, [u8; 6]);
 
 /// A connection to the kernel. It stays with the network namespace that its thread was in when it was opened.
 pub(super) struct Kernel {
@@ -492,21 +495,24 @@ impl Kernel {
 
     /// The neighbours of an interface (or, for a tunnel, the hosts to which it sends frames) that stay until they are removed.
     pub(super) fn neighbours(&mut self, interface: u32, of_tunnel: bool) -> io::Result<Vec<(IpAddr, [u8; 6])>> {
+        let all = self.permanent_neighbours(of_tunnel)?.into_iter();
+        let own = all.filter(|(index, ..)| *index == interface);
+        Ok(own.map(|(_, address, hardware)| (address, hardware)).collect())
+    }
+
+    /// Returns the same for all interfaces.
+    pub(super) fn permanent_neighbours(&mut self, of_tunnel: bool) -> io::Result<BTreeSet<PermanentNeighbour>> {
         let families: &[AddressFamily] = if of_tunnel {
             &[AddressFamily::Bridge]
         } else {
             &[AddressFamily::Inet, AddressFamily::Inet6]
         };
-        let mut found = Vec::new();
+        let mut found = BTreeSet::new();
         for family in families {
             let mut message = NeighbourMessage::default();
             message.header.family = *family;
             let answer = self.request(RouteNetlinkMessage::GetNeighbour(message), NLM_F_DUMP)?;
-            found.extend(
-                answer
-                    .into_iter()
-                    .filter_map(|message| permanent_neighbour(message, interface)),
-            );
+            found.extend(answer.into_iter().filter_map(permanent_neighbour));
         }
         Ok(found)
     }
@@ -648,11 +654,11 @@ fn neighbour_kind(message: RouteNetlinkMessage) -> Option<((u32, IpAddr), Neighb
     Some(((message.header.ifindex, address), kind))
 }
 
-fn permanent_neighbour(message: RouteNetlinkMessage, interface: u32) -> Option<(IpAddr, [u8; 6])> {
+fn permanent_neighbour(message: RouteNetlinkMessage) -> Option<PermanentNeighbour> {
     let RouteNetlinkMessage::NewNeighbour(message) = message else {
         return None;
     };
-    if message.header.ifindex != interface || message.header.state != NeighbourState::Permanent {
+    if message.header.state != NeighbourState::Permanent {
         return None;
     }
     let (mut address, mut hardware) = (None, None);
@@ -670,7 +676,7 @@ fn permanent_neighbour(message: RouteNetlinkMessage, interface: u32) -> Option<(
             _ => {}
         }
     }
-    Some((address?, hardware?))
+    Some((message.header.ifindex, address?, hardware?))
 }
 
 /// Describes an address without a network around it.
