@@ -113,6 +113,8 @@ pub struct AgentConfig {
     pub shutdown_grace: ShutdownGrace,
     /// End all pods when the agent is stopped, within the same time.
     pub ends_pods_on_stop: bool,
+    /// Lets an old containerd that the agent has not started run images that the agent cannot check.
+    pub allows_unchecked_images: bool,
     /// Command that starts the process runtime's shims.
     pub shim: ShimCommand,
     /// Takes the orders of upgrades. The agent ends when it is told to leave, and its pods keep running.
@@ -155,6 +157,7 @@ impl AgentConfig {
             ),
             shutdown_grace: ShutdownGrace::default(),
             ends_pods_on_stop: false,
+            allows_unchecked_images: false,
             shim: ShimCommand::default(),
             switcher: Arc::default(),
         }

@@ -100,6 +100,9 @@ pub(crate) struct AgentArgs {
     /// Socket of a running container runtime; without it, the agent starts its own containerd
     #[arg(long, value_name = "SOCKET")]
     containerd_socket: Option<PathBuf>,
+    /// With an old containerd at that socket, also run images that `ctr` cannot mount for a check (CVE-2026-47262)
+    #[arg(long)]
+    allow_unchecked_images: bool,
     /// Directory with image archives (*.tar) to import at the start
     #[arg(long, value_name = "DIR")]
     image_dir: Option<PathBuf>,
@@ -210,6 +213,7 @@ impl AgentArgs {
         config.kubelet_dir = self.kubelet_dir;
         config.log_dir = self.log_dir;
         config.runtime = choose(self.runtime, self.containerd_socket);
+        config.allows_unchecked_images = self.allow_unchecked_images;
         config.image_dir = self.image_dir;
         config.static_pods = self.pod_manifest_path.map(|path| StaticPods {
             path,

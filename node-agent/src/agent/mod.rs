@@ -522,6 +522,7 @@ async fn start_runtime(
         }
         RuntimeChoice::Cri { socket } => {
             let runtime = CriRuntime::new(socket, &config.instance(), layout.fifos(), layout.image_checks());
+            let runtime = runtime.allowing_unchecked_images(config.allows_unchecked_images);
             (Arc::new(runtime.without_old_fifos()), None)
         }
         RuntimeChoice::Process => {

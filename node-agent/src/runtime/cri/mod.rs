@@ -85,6 +85,7 @@ pub struct CriRuntime {
     /// Bytes that are left for the commands of users.
     command_room: PerNamespace<tokio::sync::Semaphore>,
     user_files: Arc<UserFiles>,
+    allows_unchecked_images: bool,
     /// `None` for a runtime that the agent has not started: its layers can belong to other programs.
     own: Option<OwnContainerd>,
 }
@@ -153,6 +154,7 @@ impl CriRuntime {
             described: Slots::new(limits::VERBOSE_STATUSES_PER_NAMESPACE_MAX),
             command_room: PerNamespace::default(),
             user_files: UserFiles::new(socket.to_owned(), checks),
+            allows_unchecked_images: false,
             own: None,
         }
     }

@@ -34,6 +34,12 @@ pub(super) struct UserFiles {
 }
 
 impl CriRuntime {
+    /// Lets containers start although their image cannot be mounted for its check.
+    pub(crate) fn allowing_unchecked_images(mut self, is_allowed: bool) -> Self {
+        self.allows_unchecked_images = is_allowed;
+        self
+    }
+
     /// Fails if the image could harm this runtime. Goes on if the caller stops waiting, so that no mount stays.
     pub(super) async fn check_user_files(&self, image_id: &str) -> Result<(), RuntimeError> {
         let cell = self.user_files.cell(image_id);
@@ -47,9 +53,18 @@ impl CriRuntime {
         }
         let (files, image) = (Arc::clone(&self.user_files), self.present_image(image_id).await?);
         let task = tokio::spawn(async move { cell.get_or_try_init(|| files.inspect(&image)).await.cloned() });
-        let verdict = match task.await.map_err(failed)? {
+        self.judge(image_id, &runtime.version, task.await.map_err(failed)?)
+    }
+
+    fn judge(
+        &self,
+        image_id: &str,
+        version: &str,
+        inspected: Result<Verdict, RuntimeError>,
+    ) -> Result<(), RuntimeError> {
+        let verdict = match inspected {
             // Another containerd can come without ctr, or keep its layers out of the agent's reach.
-            Err(error) if self.own.is_none() => {
+            Err(error) if self.allows_unchecked_images => {
                 tracing::warn!(
                     image_id,
                     error = error.one_line(),
@@ -57,12 +72,18 @@ impl CriRuntime {
                 );
                 Ok(())
             }
+            Err(error) if self.own.is_none() => {
+                return Err(failed(format!(
+                    "an unchecked image can harm containerd {version} (CVE-2026-47262); update containerd, make `ctr images mount` \
+                     work for the agent, or start the agent with --allow-unchecked-images ({})",
+                    error.one_line()
+                )));
+            }
             inspected => inspected?,
         };
         verdict.map_err(|problem| {
             failed(format!(
-                "{problem}, which can harm containerd {} (CVE-2026-47262); put a regular file of at most {USER_FILE_MAX_BYTES} bytes there",
-                runtime.version
+                "{problem}, which can harm containerd {version} (CVE-2026-47262); put a regular file of at most {USER_FILE_MAX_BYTES} bytes there"
             ))
         })
     }
@@ -220,5 +241,15 @@ mod tests {
         }
         assert!(Arc::ptr_eq(&running, &files.cell("running")));
         assert_eq!(files.by_image_id.lock().unwrap().len(), 2);
+    }
+
+    #[tokio::test]
+    async fn an_image_that_cannot_be_mounted_needs_the_administrators_consent() {
+        let runtime = CriRuntime::new(Path::new("absent"), "n", PathBuf::new(), PathBuf::new());
+        let refused = runtime.judge("id", "1.6.20", Err(failed("no ctr"))).unwrap_err();
+        assert!(refused.one_line().contains("--allow-unchecked-images"));
+        let runtime = runtime.allowing_unchecked_images(true);
+        runtime.judge("id", "1.6.20", Err(failed("no ctr"))).unwrap();
+        assert!(runtime.judge("id", "1.6.20", Ok(Err("a device".to_owned()))).is_err());
     }
 }
