@@ -14,13 +14,15 @@ pub struct ShutdownGrace {
     pub critical: Duration,
 }
 
-/// A pod that still runs.
+/// A pod that still runs or has its volumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RunningPod {
     pub(crate) uid: String,
     pub(crate) is_critical: bool,
     /// It was told to end.
     pub(crate) is_ending: bool,
+    /// It has ended, but may need a storage driver in a critical pod to unmount its volumes.
+    pub(crate) is_unmounting: bool,
 }
 
 /// Next step of a shutdown.
@@ -36,7 +38,7 @@ pub(crate) enum Step {
 
 /// Decides what to do when `elapsed` has passed since the shutdown began.
 pub(crate) fn next(pods: &[RunningPod], elapsed: Duration, grace: ShutdownGrace) -> Step {
-    if pods.is_empty() || elapsed >= grace.total {
+    if pods.iter().all(|pod| pod.is_unmounting) || elapsed >= grace.total {
         return Step::Done;
     }
     let needs_part = grace.critical.is_zero() && pods.iter().any(|pod| pod.is_critical);
@@ -51,7 +53,7 @@ pub(crate) fn next(pods: &[RunningPod], elapsed: Duration, grace: ShutdownGrace)
     let end_at = if is_last_part { grace.total } else { for_others };
     let due = pods
         .iter()
-        .filter(|pod| !pod.is_ending && (is_last_part || !pod.is_critical));
+        .filter(|pod| !pod.is_ending && !pod.is_unmounting && (is_last_part || !pod.is_critical));
     let due: Vec<String> = due.map(|pod| pod.uid.clone()).collect();
     if due.is_empty() {
         Step::Wait
@@ -74,6 +76,7 @@ mod tests {
             uid: uid.to_owned(),
             is_critical: uid == "dns",
             is_ending,
+            is_unmounting: uid == "ended",
         };
         let end = |uid: &str, seconds| Step::End(vec![uid.to_owned()], Duration::from_secs(seconds));
         for (pods, elapsed, expected) in [
@@ -84,6 +87,9 @@ mod tests {
             (vec![pod("dns", false), pod("web", true)], 20, end("dns", 10)),
             (vec![pod("dns", true)], 29, Step::Wait),
             (vec![pod("dns", true)], 30, Step::Done),
+            (vec![pod("dns", false), pod("ended", true)], 5, Step::Wait),
+            (vec![pod("dns", false), pod("ended", true)], 20, end("dns", 10)),
+            (vec![pod("ended", true)], 5, Step::Done),
             (vec![], 0, Step::Done),
         ] {
             assert_eq!(

@@ -117,11 +117,15 @@ impl Driver {
         let Some(began_at) = self.ending.began_at else {
             return false;
         };
-        let running = self.pods.iter().filter(|(_, state)| state.delays_shutdown());
+        let running = self
+            .pods
+            .iter()
+            .filter(|(_, state)| state.delays_shutdown() || state.observed.journal.holds_volumes);
         let running = running.map(|(uid, state)| RunningPod {
             uid: uid.clone(),
             is_critical: state.pod.as_deref().is_some_and(is_critical),
             is_ending: state.is_ending() || state.observed.ended_by_node.is_some(),
+            is_unmounting: !state.delays_shutdown(),
         });
         let running: Vec<RunningPod> = running.collect();
         let elapsed = began_at.elapsed();
