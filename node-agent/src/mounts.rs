@@ -2,6 +2,7 @@
 //! deleted, because the deletion would otherwise reach files of the host.
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
@@ -26,18 +27,21 @@ pub(crate) fn unmount_except(directory: &Path, kept: &[&Path]) -> io::Result<()>
         Err(error) => return Err(error),
     };
     let kept: Vec<PathBuf> = kept.iter().filter_map(|kept| kept.canonicalize().ok()).collect();
-    let mounted = || {
-        let mut paths = below(&directory)?;
-        paths.retain(|path| !kept.iter().any(|kept| path.starts_with(kept)));
-        io::Result::Ok(paths)
+    let is_wanted = |path: &PathBuf| {
+        path.starts_with(&directory) && *path != directory && !kept.iter().any(|kept| path.starts_with(kept))
     };
+    let table = std::fs::read(MOUNTINFO)?;
+    for path in shared_with_host(&table, &directory).into_iter().filter(is_wanted) {
+        // This fails for a mount that another one covers.
+        let _ = make_private(&path);
+    }
     let mut outcome = Ok(());
-    for path in mounted()?.into_iter().rev() {
+    for path in mount_points(&table).into_iter().filter(is_wanted).rev() {
         // Processes that use the mount keep it; it only disappears from the directory.
         let unmounted = umount2(&path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
         outcome = unmounted.map_err(|error| (path, error)).and(outcome);
     }
-    match (mounted()?.first(), outcome) {
+    match (below(&directory)?.into_iter().find(is_wanted), outcome) {
         (None, _) => Ok(()),
         (Some(_), Err((path, error))) => {
             let message = format!("cannot unmount {}: {error}", path.display());
@@ -48,6 +52,44 @@ pub(crate) fn unmount_except(directory: &Path, kept: &[&Path]) -> io::Result<()>
             Err(io::Error::new(io::ErrorKind::ResourceBusy, message))
         }
     }
+}
+
+/// Returns the mounts that have others within them, and a peer that does not belong to `directory`. An unmount within such a mount
+/// also happens in the peer: after a pod's `mount --rbind /mnt`, it would take the host's disks away.
+///
+/// A peer with the directory's name in its path is a copy in another view of that directory. Unmounts must reach it.
+fn shared_with_host(mountinfo: &[u8], directory: &Path) -> Vec<PathBuf> {
+    let (mut parents, mut host_groups, mut own) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    for line in mountinfo.split(|byte| *byte == b'\n') {
+        let mut fields = line.split(|byte| *byte == b' ');
+        let id = fields.next();
+        parents.insert(fields.next());
+        let (Some(path), Some(group)) = (mount_point(line), peer_group(line)) else {
+            continue;
+        };
+        if path.iter().any(|part| Some(part) == directory.file_name()) {
+            own.push((id, group, path));
+        } else {
+            host_groups.insert(group);
+        }
+    }
+    own.retain(|(id, group, _)| parents.contains(id) && host_groups.contains(group));
+    own.into_iter().map(|(_, _, path)| path).collect()
+}
+
+/// Returns the field `shared:N` in a line of the table.
+fn peer_group(line: &[u8]) -> Option<&[u8]> {
+    // Optional fields follow the path and the options, and end with a dash.
+    let fields = line.split(|byte| *byte == b' ').skip(MOUNTINFO_PATH + 2);
+    fields
+        .take_while(|field| *field != b"-")
+        .find(|field| field.starts_with(b"shared:"))
+}
+
+/// Ends the propagation from and to a mount, and those within it.
+pub(crate) fn make_private(path: &Path) -> io::Result<()> {
+    let none = None::<&str>;
+    Ok(mount(none, path, none, MsFlags::MS_PRIVATE | MsFlags::MS_REC, none)?)
 }
 
 /// Returns true if something is mounted at this very path.
@@ -96,11 +138,7 @@ pub(crate) fn make_shared(directory: &Path) -> io::Result<()> {
 fn is_shared(mountinfo: &[u8], path: &Path) -> bool {
     let lines = mountinfo.split(|byte| *byte == b'\n');
     let holders = lines.filter_map(|line| {
-        let mut fields = line.split(|byte| *byte == b' ');
-        let point = PathBuf::from(std::ffi::OsString::from_vec(unescape(fields.nth(MOUNTINFO_PATH)?)));
-        // Optional fields follow the options, and end with a dash.
-        let mut optional = fields.skip(1).take_while(|field| *field != b"-");
-        let is_shared = optional.any(|field| field.starts_with(b"shared:"));
+        let (point, is_shared) = (mount_point(line)?, peer_group(line).is_some());
         path.starts_with(&point)
             .then(|| (point.components().count(), is_shared))
     });
@@ -199,5 +237,32 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         unmount_below(directory.path()).unwrap();
         unmount_below(&directory.path().join("absent")).unwrap();
+    }
+
+    #[test]
+    fn the_host_keeps_a_disk_that_a_pod_has_mounted_in_its_volume() {
+        if !nix::unistd::geteuid().is_root() {
+            eprintln!("NOT TESTED: mounting needs root");
+            return;
+        }
+        let root = tempfile::tempdir().unwrap();
+        let script = "mkdir -p host/disk uid/volume; mount --bind host host; mount --make-shared host
+            mount -t tmpfs disk host/disk; mount --rbind host uid/volume";
+        let status = std::process::Command::new("sh")
+            .args(["-ec", script])
+            .current_dir(&root)
+            .status();
+        let unmounted = unmount_below(&root.path().join("uid"));
+        let has_disk = is_mount_point(&root.path().join("host/disk"));
+        unmount_below(root.path()).unwrap();
+        unmounted.unwrap();
+        assert!(status.unwrap().success() && has_disk.unwrap());
+    }
+
+    #[test]
+    fn unmounts_reach_another_view_of_the_directory() {
+        let text = b"2 1 0:2 / /data/uid/a rw shared:2 -\n3 2 0:3 / /data/uid/a/b rw shared:3 -\n\
+            4 1 0:2 / /view/uid/a rw shared:2 -\n";
+        assert!(shared_with_host(text, Path::new("/data/uid")).is_empty());
     }
 }
