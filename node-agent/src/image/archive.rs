@@ -10,7 +10,7 @@ use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufRead, Read, Seek as _, SeekFrom};
+use std::io::{self, BufRead, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 /// An open archive.
@@ -123,6 +123,41 @@ struct DockerManifest {
     layers: Vec<String>,
 }
 
+/// Counts the bytes that are read into memory. A small archive can name one large entry many times.
+#[derive(Default)]
+struct Budget {
+    spent_bytes: u64,
+}
+
+impl Budget {
+    fn spend(&mut self, bytes: u64) -> io::Result<()> {
+        self.spent_bytes += bytes;
+        if self.spent_bytes > limits::ARCHIVE_METADATA_MAX_BYTES {
+            return Err(io::Error::other(format!(
+                "the archive has more than {} bytes of metadata; save fewer images in one archive",
+                limits::ARCHIVE_METADATA_MAX_BYTES
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Reader of an archive's headers. The crate `tar` reads names of any length into memory.
+struct Headers(File, Budget);
+
+impl Read for Headers {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.0.read(buffer)?;
+        self.1.spend(length as u64).map(|()| length)
+    }
+}
+
+impl Seek for Headers {
+    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
+        self.0.seek(position)
+    }
+}
+
 impl Archive {
     /// Opens an archive and lists its entries.
     ///
@@ -135,17 +170,12 @@ impl Archive {
                 detail: format!("the whole file is compressed; decompress it with `{program}`"),
             });
         }
-        let mut tar = tar::Archive::new(file);
+        let mut tar = tar::Archive::new(Headers(file, Budget::default()));
         let mut entries = BTreeMap::new();
         for entry in tar.entries_with_seek().map_err(ImageError::io("read", path))? {
             let entry = entry.map_err(ImageError::io("read", path))?;
             if !entry.header().entry_type().is_file() {
                 continue;
-            }
-            if entries.len() >= limits::IMAGE_FILES_MAX {
-                return Err(ImageError::TooLarge {
-                    detail: "more files than an archive may have".to_owned(),
-                });
             }
             let name = String::from_utf8_lossy(&entry.path_bytes())
                 .trim_start_matches("./")
@@ -169,25 +199,29 @@ impl Archive {
     /// # Errors
     /// Fails if the file is not an image archive, or a blob does not match its digest.
     pub fn images(&self) -> Result<Vec<ArchiveImage>, ImageError> {
+        let budget = &mut Budget::default();
         if self.entries.contains_key("index.json") {
-            let index: Index = parse("index.json", &self.read_small("index.json")?)?;
+            let index: Index = parse("index.json", &self.read_small("index.json", budget)?)?;
             index
                 .manifests
                 .iter()
-                .map(|descriptor| self.oci_image(descriptor))
+                .map(|descriptor| self.oci_image(descriptor, budget))
                 .collect()
         } else if self.entries.contains_key("manifest.json") {
-            let manifests: Vec<DockerManifest> = parse("manifest.json", &self.read_small("manifest.json")?)?;
-            manifests.iter().map(|manifest| self.docker_image(manifest)).collect()
+            let manifests: Vec<DockerManifest> = parse("manifest.json", &self.read_small("manifest.json", budget)?)?;
+            manifests
+                .iter()
+                .map(|manifest| self.docker_image(manifest, budget))
+                .collect()
         } else {
             Err(ImageError::malformed("index.json and manifest.json are missing"))
         }
     }
 
-    fn oci_image(&self, descriptor: &Descriptor) -> Result<ArchiveImage, ImageError> {
-        let found = self.of_platform(descriptor, INDEX_DEPTH_MAX)?;
-        let manifest: Manifest = parse("manifest", &self.read_blob(&found.digest)?)?;
-        let configuration = self.read_blob(&manifest.config.digest)?;
+    fn oci_image(&self, descriptor: &Descriptor, budget: &mut Budget) -> Result<ArchiveImage, ImageError> {
+        let found = self.of_platform(descriptor, INDEX_DEPTH_MAX, budget)?;
+        let manifest: Manifest = parse("manifest", &self.read_blob(&found.digest, budget)?)?;
+        let configuration = self.read_blob(&manifest.config.digest, budget)?;
         let config: ConfigFile = parse("configuration", &configuration)?;
         check_layer_count(manifest.layers.len())?;
         let mut layers = Vec::with_capacity(manifest.layers.len());
@@ -216,11 +250,16 @@ impl Archive {
     }
 
     /// Returns the manifest for this machine's platform, if `descriptor` is an index of several.
-    fn of_platform(&self, descriptor: &Descriptor, depth: usize) -> Result<Descriptor, ImageError> {
+    fn of_platform(
+        &self,
+        descriptor: &Descriptor,
+        depth: usize,
+        budget: &mut Budget,
+    ) -> Result<Descriptor, ImageError> {
         if !INDEX_TYPES.contains(&descriptor.media_type.as_str()) {
             return Ok(descriptor.clone());
         }
-        let index: Index = parse("index", &self.read_blob(&descriptor.digest)?)?;
+        let index: Index = parse("index", &self.read_blob(&descriptor.digest, budget)?)?;
         let own = super::oci_architecture();
         let mut others = Vec::new();
         for manifest in &index.manifests {
@@ -231,7 +270,7 @@ impl Archive {
                 // An archive holds only the platforms that were saved.
                 _ if self.entries.contains_key(&blob_path(&manifest.digest)?) => {
                     return match depth.checked_sub(1) {
-                        Some(depth) => self.of_platform(manifest, depth),
+                        Some(depth) => self.of_platform(manifest, depth, budget),
                         None => Err(ImageError::malformed("its indexes are too deep")),
                     };
                 }
@@ -243,8 +282,8 @@ impl Archive {
         })
     }
 
-    fn docker_image(&self, manifest: &DockerManifest) -> Result<ArchiveImage, ImageError> {
-        let configuration = self.read_small(&manifest.config)?;
+    fn docker_image(&self, manifest: &DockerManifest, budget: &mut Budget) -> Result<ArchiveImage, ImageError> {
+        let configuration = self.read_small(&manifest.config, budget)?;
         let config: ConfigFile = parse("configuration", &configuration)?;
         check_layer_count(manifest.layers.len())?;
         let names = manifest.repo_tags.iter().flatten();
@@ -311,16 +350,17 @@ impl Archive {
         let mut file = File::open(&self.path).map_err(ImageError::io("open", &self.path))?;
         file.seek(SeekFrom::Start(section.offset))
             .map_err(ImageError::io("read", &self.path))?;
-        Ok(std::io::BufReader::new(file.take(section.size)))
+        Ok(io::BufReader::new(file.take(section.size)))
     }
 
-    fn read_small(&self, name: &str) -> Result<Vec<u8>, ImageError> {
+    fn read_small(&self, name: &str, budget: &mut Budget) -> Result<Vec<u8>, ImageError> {
         let size = self.entries.get(name).map_or(0, |section| section.size);
         if size > limits::IMAGE_METADATA_MAX_BYTES {
             return Err(ImageError::TooLarge {
                 detail: format!("{name} has {size} bytes"),
             });
         }
+        budget.spend(size).map_err(ImageError::io("read", &self.path))?;
         let mut content = Vec::new();
         self.open_entry(name)?
             .read_to_end(&mut content)
@@ -328,8 +368,8 @@ impl Archive {
         Ok(content)
     }
 
-    fn read_blob(&self, digest: &str) -> Result<Vec<u8>, ImageError> {
-        let content = self.read_small(&blob_path(digest)?)?;
+    fn read_blob(&self, digest: &str, budget: &mut Budget) -> Result<Vec<u8>, ImageError> {
+        let content = self.read_small(&blob_path(digest)?, budget)?;
         if hex::encode(Sha256::digest(&content)) == hex_of(digest)? {
             Ok(content)
         } else {
@@ -383,4 +423,38 @@ fn hex_of(digest: &str) -> Result<&str, ImageError> {
 
 fn blob_path(digest: &str) -> Result<String, ImageError> {
     Ok(format!("blobs/sha256/{}", hex_of(digest)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn archive(entries: &[(&str, &str)]) -> tempfile::NamedTempFile {
+        let mut builder = tar::Builder::new(tempfile::NamedTempFile::new().unwrap());
+        for (name, content) in entries {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(content.len() as u64);
+            builder.append_data(&mut header, name, content.as_bytes()).unwrap();
+        }
+        builder.into_inner().unwrap()
+    }
+
+    #[test]
+    fn an_entry_counts_each_time_that_it_is_named() {
+        let configuration = format!("{{}}{}", " ".repeat(1 << 20));
+        for (count, expected) in [(2, true), (limits::ARCHIVE_METADATA_MAX_BYTES >> 20, false)] {
+            let list = vec![r#"{"Config":"c","Layers":[]}"#; usize::try_from(count).unwrap()].join(",");
+            let file = archive(&[("manifest.json", &format!("[{list}]")), ("c", &configuration)]);
+            assert_eq!(Archive::open(file.path()).unwrap().images().is_ok(), expected);
+        }
+    }
+
+    #[test]
+    fn a_huge_name_is_refused_in_an_archive_and_in_a_layer() {
+        let name = "n".repeat(usize::try_from(limits::ARCHIVE_METADATA_MAX_BYTES).unwrap());
+        let (file, root) = (archive(&[(&name, "")]), tempfile::tempdir().unwrap());
+        assert!(Archive::open(file.path()).is_err());
+        let unpacked = crate::image::unpack_layer(file.reopen().unwrap(), root.path(), 0, Attributes::Own);
+        assert!(crate::error_chain(&unpacked.unwrap_err()).contains("headers"));
+    }
 }

@@ -1,5 +1,6 @@
 //! Capabilities of a program's file, as `setcap` sets them and layers store them (capabilities(7), "File capabilities").
 
+use crate::limits::IMAGE_METADATA_MAX_BYTES;
 use rustix::fs::XattrFlags;
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
@@ -105,6 +106,11 @@ impl<R: Read> Read for &LayerReader<R> {
         let length = self.layer.borrow_mut().read(buffer)?;
         if let Some(headers) = self.headers.borrow_mut().as_mut() {
             headers.extend_from_slice(&buffer[..length]);
+            if headers.len() as u64 > IMAGE_METADATA_MAX_BYTES {
+                return Err(io::Error::other(format!(
+                    "the headers of a file have more than {IMAGE_METADATA_MAX_BYTES} bytes"
+                )));
+            }
         }
         Ok(length)
     }
