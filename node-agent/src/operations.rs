@@ -27,10 +27,10 @@ use crate::pod::{NodeFacts, Operation, References, dns, hosts};
 use crate::runtime::{PodIdentity, Runtime, RuntimeError, SandboxConfig};
 use crate::session::event_recorder::EventRecorder;
 use crate::usage::operations::OperationCounts;
-use crate::volume;
 use crate::volume::nfs::NfsMount;
 use crate::volume::sub_path::SubPathWatch;
 use crate::volume::tokens::{PodTokens, Tokens};
+use crate::volume::{self, kubelet_view};
 use permits::Permit;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -455,9 +455,10 @@ impl OperationContext {
     async fn mount_volumes(&self, order: &Order, permit: Permit) -> Result<(), OrderFailure> {
         drop(permit);
         let Some(pod) = &order.pod else { return Ok(()) };
+        let used = volume::used_volumes(spec_of(pod));
         for volume in &spec_of(pod).volumes {
             let export = NfsMount::of(&order.references(), &self.layout, &order.identity, volume);
-            if let Some(export) = export {
+            if let Some(export) = export.filter(|_| used.contains(volume.name.as_str())) {
                 let mounted = export.mount().await;
                 mounted.map_err(|error| failure("FailedMount", format!("volume {:?}: {error}", volume.name)))?;
             }
@@ -475,10 +476,20 @@ impl OperationContext {
     }
 
     async fn prepare_volumes(&self, order: Order, permit: Permit) -> Result<(), OrderFailure> {
+        let (layout, identity) = (self.layout.clone(), order.identity.clone());
+        let pod = order.pod.as_deref().filter(|_| self.node.mounts_volumes());
+        let shown = pod.map(|pod| kubelet_view::wanted(&order.references(), &layout, &identity, spec_of(pod)));
         let mounted = self.mount_volumes(&order, permit).await;
         // Tokens must be renewed while a storage driver fails.
         let written = self.write_volumes(order).await;
-        mounted.and(written)
+        mounted.and(written)?;
+        let uid = identity.uid.clone();
+        if let Some(shown) = shown
+            && let Err(error) = blocking(move || kubelet_view::show(&layout, &uid, &shown)).await
+        {
+            tracing::warn!(pod = %identity, %error, "backup tools will not find the pod's volumes");
+        }
+        Ok(())
     }
 
     async fn write_volumes(&self, order: Order) -> Result<(), OrderFailure> {

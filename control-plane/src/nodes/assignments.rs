@@ -299,8 +299,11 @@ impl AssignmentSet {
             .and_then(|node| node.status.as_ref());
         let name = storage::name_on_node(source);
         if status.is_some_and(|status| status.volumes_in_use.contains(&name)) {
-            let of_volume =
-                |attachment: &&VolumeAttachment| attached_volume(attachment) == Some(metadata_of(volume).name.as_str());
+            let shared = storage::attachment_name(source, node);
+            let of_volume = |attachment: &&VolumeAttachment| {
+                metadata_of(*attachment).name == shared
+                    || attached_volume(attachment) == Some(metadata_of(volume).name.as_str())
+            };
             for attachment in world.attachments_on_node(node).filter(of_volume) {
                 let key = ObjectKey::new("", metadata_of(attachment).name.as_str());
                 self.add::<VolumeAttachment>(world, AssignedKind::VolumeAttachment, key);
@@ -636,6 +639,17 @@ mod tests {
         let node = json!({"metadata": {"name": "n1"}, "status": {"volumesInUse": ["kubernetes.io/csi/disks^1"]}});
         all.push(expected(AssignedKind::VolumeAttachment, "to-n1"));
         assert_eq!(names(put(Arc::new(decoded::<Node>(&node)))), all);
+        let source = CsiPersistentVolumeSource {
+            driver: "disks".to_owned(),
+            volume_handle: "1".to_owned(),
+            ..Default::default()
+        };
+        let name = storage::attachment_name(&source, "n1");
+        let of_twin = decoded::<VolumeAttachment>(&json!({
+            "metadata": {"name": name},
+            "spec": {"attacher": "disks", "nodeName": "n1", "source": {"persistentVolumeName": "twin"}},
+        }));
+        assert!(names(put(Arc::new(of_twin))).contains(&expected(AssignedKind::VolumeAttachment, &name)));
     }
 
     #[test]

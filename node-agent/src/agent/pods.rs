@@ -15,6 +15,7 @@ use crate::pod::spec::{all_containers, spec_of};
 use crate::pod::{Failure, Goal, ImageObservation, Observed, Operation, Scope, VolumeObservation};
 use crate::runtime::{ContainerInfo, ContainerState, PodIdentity, SandboxState};
 use crate::time::{Now, Tick};
+use crate::volume::used_volumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::net::IpAddr;
@@ -124,10 +125,9 @@ impl PodState {
         let probed = all_containers(spec).filter(has_probe);
         let probed = probed.map(|container| (container.name.clone(), Arc::new(container.clone())));
         self.probed = probed.collect();
-        let have_changed = self
-            .pod
-            .as_deref()
-            .is_some_and(|before| shown_fields(before) != shown_fields(&pod));
+        let have_changed = self.pod.as_deref().is_some_and(|before| {
+            shown_fields(before) != shown_fields(&pod) || used_volumes(spec_of(before)) != used_volumes(spec_of(&pod))
+        });
         self.pod = Some(pod);
         if have_changed {
             self.refresh_volumes();
@@ -623,6 +623,7 @@ mod tests {
             state: ContainerState::Running,
             image: String::new(),
             image_id: String::new(),
+            user: None,
             created_at: Moment::default(),
             started_at: Moment::default(),
             finished_at: Moment::default(),

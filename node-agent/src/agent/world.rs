@@ -1,5 +1,6 @@
 //! The node's assignments: its pods, the objects that they name, and the volumes that the node must remove.
 
+use crate::plugins::csi::volume::attaches;
 use crate::pod::References;
 use crate::runtime::PodIdentity;
 use crate::session::{AssignmentChange, Removal};
@@ -8,7 +9,6 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use trireme_proto::api::core::v1::{PersistentVolume, Pod};
 use trireme_proto::api::meta::v1::ObjectMeta;
-use trireme_proto::api::storage::v1::VolumeAttachment;
 use trireme_proto::v1::AssignedKind;
 
 /// Current assignments.
@@ -39,12 +39,6 @@ pub(in crate::agent) struct Touched {
 fn key(meta: Option<&ObjectMeta>) -> (String, String) {
     meta.map(|meta| (meta.namespace.clone(), meta.name.clone()))
         .unwrap_or_default()
-}
-
-/// Returns the name of the volume that an attachment is for.
-fn attached_volume(attachment: &VolumeAttachment) -> Option<&str> {
-    let source = attachment.spec.as_ref()?.source.as_ref()?;
-    source.persistent_volume_name.as_deref()
 }
 
 /// Returns the namespace of the claim that a volume is bound to.
@@ -110,8 +104,11 @@ impl World {
             references.drivers.insert(key(driver.metadata.as_ref()).1, driver);
         }
         for attachment in change.attachments {
-            let volume = attached_volume(&attachment).and_then(|name| references.volumes.get(name));
-            touched.namespaces.extend(volume.map(claim_namespace));
+            let volumes = references
+                .volumes
+                .values()
+                .filter(|volume| attaches(&attachment, volume));
+            touched.namespaces.extend(volumes.map(claim_namespace));
             references
                 .attachments
                 .insert(key(attachment.metadata.as_ref()).1, attachment);

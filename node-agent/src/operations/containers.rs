@@ -127,7 +127,7 @@ impl OperationContext {
         Ok(())
     }
 
-    /// Fails if a volume of a driver or an NFS export is not mounted any more. The container would write to the node's disk.
+    /// Fails if a volume of a driver, an NFS export or a claim's disk is not mounted. The container would write to the node's disk.
     async fn require_mounts(&self, order: &Order, container: &ContainerConfig) -> Result<(), OrderFailure> {
         let Some(pod) = order.pod.clone().filter(|_| !container.mounts.is_empty()) else {
             return Ok(());
@@ -137,6 +137,11 @@ impl OperationContext {
         let bare = blocking(move || {
             let mut bare = plugins.volumes.unserved(&pod, &identity, &references);
             let volumes = spec_of(&pod).volumes.iter();
+            bare.extend(
+                volumes
+                    .clone()
+                    .filter_map(|claim| volume::missing_path(&references, &layout, &identity, claim)),
+            );
             let exports = volumes.filter_map(|volume| NfsMount::of(&references, &layout, &identity, volume));
             let paths = exports.map(|export| export.path);
             bare.extend(paths.filter(|path| !is_mount_point(path).unwrap_or(true)));

@@ -21,7 +21,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use trireme_proto::api::core::v1::{
-    Container, EphemeralContainer, ImageVolumeSource, Pod, PodSpec, Volume, VolumeMount,
+    Container, EphemeralContainer, ImageVolumeSource, Pod, PodSpec, Volume, VolumeMount, VolumeMountStatus,
 };
 
 /// Maximum length of a host name, in bytes.
@@ -347,6 +347,28 @@ fn log_mounts(input: &Input<'_>, volume: &Volume, whole: &Mount) -> Vec<Mount> {
         ..whole.clone()
     };
     seen.into_iter().flatten().map(mount).collect()
+}
+
+/// Returns a container's mounts for its status. As with the kubelet, they follow from the spec.
+pub(super) fn mount_statuses(input: &Input<'_>, container: &Container) -> Vec<VolumeMountStatus> {
+    let handler = input.pod.and_then(|pod| runtime_handler(input, pod).ok());
+    let features = handler.and_then(|handler| input.node.features.handlers.get(&handler));
+    let is_supported = features.is_some_and(|features| features.recursive_read_only);
+    let status = |mount: &VolumeMount| {
+        let mode = if is_recursive(mount, is_supported) == Ok(true) {
+            "Enabled"
+        } else {
+            "Disabled"
+        };
+        VolumeMountStatus {
+            name: mount.name.clone(),
+            mount_path: mount.mount_path.clone(),
+            read_only: mount.read_only,
+            recursive_read_only: mount.read_only.then(|| mode.to_owned()),
+            volume_status: None,
+        }
+    };
+    container.volume_mounts.iter().map(status).collect()
 }
 
 /// Returns true if everything below the mount is read-only, too.

@@ -6,7 +6,7 @@ use super::containers::{Run, delays_restart_of_all, exit_code_of_init, has_other
 use super::machine::is_sidecar;
 use super::resources::QosClass;
 use super::restart::can_restart_all;
-use super::spec::{debug_containers, spec_of};
+use super::spec::{debug_containers, mount_statuses, spec_of};
 use super::{Input, Observed, resize};
 use crate::convert::{optional_time, time};
 use crate::journal::{ContainerEnd, Finish, PodJournal};
@@ -15,7 +15,7 @@ use crate::runtime::{SandboxInfo, SandboxState};
 use std::collections::BTreeMap;
 use trireme_proto::api::core::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
-    HostIp, Pod, PodCondition, PodIp, PodSpec, PodStatus, ResourceRequirements,
+    ContainerUser, HostIp, Pod, PodCondition, PodIp, PodSpec, PodStatus, ResourceRequirements,
 };
 
 /// Exit codes above this are signal numbers plus this value.
@@ -192,6 +192,7 @@ impl Builder<'_> {
             image: container.image.clone(),
             restart_count: entry.map_or(0, |entry| i32::try_from(entry.attempt).unwrap_or(i32::MAX)),
             started: Some(false),
+            volume_mounts: mount_statuses(self.input, container),
             ..ContainerStatus::default()
         };
         let last = entry.and_then(|entry| entry.last.as_ref());
@@ -217,6 +218,7 @@ impl Builder<'_> {
                 status.ready = is_ready && !is_lost && (!is_init || is_sidecar(container));
                 status.container_id = self.full_id(&info.id);
                 status.image_id.clone_from(&info.image_id);
+                status.user = info.user.clone().map(|user| ContainerUser { linux: Some(user) });
                 // Tools that update an image in place wait for its name in the status.
                 if has_other_image(container, &info.image) {
                     status.image.clone_from(&info.image);

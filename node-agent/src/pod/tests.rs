@@ -183,6 +183,7 @@ impl World {
                     state: ContainerState::Running,
                     image: container.image,
                     image_id: "sha256:1".to_owned(),
+                    user: None,
                     created_at: self.now.wall,
                     started_at: self.now.wall,
                     finished_at: Moment::default(),
@@ -514,6 +515,11 @@ fn a_pod_that_the_cluster_knows_as_finished_does_not_start() {
 #[test]
 fn a_finished_pod_gives_its_volumes_back() {
     let mut pod = mk_pod("Never", vec![mk_container("main")]);
+    pod.spec.as_mut().unwrap().containers[0].volume_mounts = vec![VolumeMount {
+        name: "data".to_owned(),
+        mount_path: "/data".to_owned(),
+        ..VolumeMount::default()
+    }];
     let source = VolumeSource {
         csi: Some(Box::new(CsiVolumeSource {
             driver: "disks.example.com".to_owned(),
@@ -1656,6 +1662,9 @@ fn mounts_are_read_only_all_the_way_down_if_the_runtime_can() {
         match (world.plan().operation, expected) {
             (Some(Operation::RunContainer { container, .. }), Ok(expected)) => {
                 assert_eq!(container.mounts[0].recursive_read_only, expected, "{asked:?}");
+                let shown = world.status().container_statuses[0].volume_mounts[0].clone();
+                let mode = if expected { "Enabled" } else { "Disabled" };
+                assert_eq!(shown.recursive_read_only.as_deref(), Some(mode));
             }
             (None, Err(part)) => {
                 let status = world.status();

@@ -121,6 +121,7 @@ mod tests {
             state: ContainerState::Running,
             image: format!("example.com/{image}:1"),
             image_id: String::new(),
+            user: None,
             created_at: Moment::default(),
             started_at: Moment::default(),
             finished_at: Moment::default(),

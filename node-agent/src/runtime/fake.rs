@@ -319,6 +319,7 @@ impl Runtime for FakeRuntime {
             state: ContainerState::Created,
             image: config.image.clone(),
             image_id: format!("id-of-{}", config.image),
+            user: None,
             created_at: wall_now(),
             started_at: Moment::default(),
             finished_at: Moment::default(),

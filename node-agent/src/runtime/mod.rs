@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use trireme_proto::api::core::v1::LinuxContainerUser;
 
 /// Label: the pod's name.
 pub(crate) const LABEL_POD_NAME: &str = "io.kubernetes.pod.name";
@@ -332,6 +333,8 @@ pub struct ContainerInfo {
     pub image: String,
     /// The image's content id.
     pub image_id: String,
+    /// User of its first process, if the runtime reports it.
+    pub user: Option<LinuxContainerUser>,
     /// Creation time.
     pub created_at: Moment,
     /// Start time; unset before.

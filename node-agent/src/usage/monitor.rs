@@ -373,6 +373,7 @@ pub(super) mod testing {
                     state: ContainerState::Running,
                     image: "example.com/app:1".to_owned(),
                     image_id: "sha256:1".to_owned(),
+                    user: None,
                     created_at: started_at,
                     started_at,
                     finished_at: Moment::default(),

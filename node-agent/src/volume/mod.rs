@@ -7,6 +7,7 @@
 mod atomic;
 mod content;
 pub(crate) mod image;
+pub(crate) mod kubelet_view;
 mod memory;
 pub(crate) mod nested;
 pub(crate) mod nfs;
@@ -29,7 +30,7 @@ use std::fs::FileType;
 use std::io::{self, Read as _, Write as _};
 use std::net::IpAddr;
 use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, PermissionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokens::PodTokens;
 use trireme_proto::api::core::v1::{HostPathVolumeSource, Pod, PodSpec, Volume};
@@ -87,7 +88,7 @@ pub(crate) fn prepare(
     let mut in_memory = memory::budget_of(sources.pod);
     // Update the other volumes even if one fails.
     let mut outcome = Ok(());
-    let mounted = mounted_volumes(spec_of(sources.pod));
+    let mounted = used_volumes(spec_of(sources.pod));
     for volume in &spec_of(sources.pod).volumes {
         match prepare_one(sources, tokens, &pod_directory, volume, &mut budget, &mut in_memory) {
             // As with the kubelet, no container waits for a volume that none mounts.
@@ -98,20 +99,48 @@ pub(crate) fn prepare(
     outcome
 }
 
-/// Returns the names of the volumes that containers mount.
-fn mounted_volumes(spec: &PodSpec) -> BTreeSet<&str> {
-    let containers = all_containers(spec);
-    let mounts = containers.flat_map(|container| &container.volume_mounts);
-    mounts.map(|mount| mount.name.as_str()).collect()
+/// Returns the names of the volumes that containers mount or use as devices.
+pub(crate) fn used_volumes(spec: &PodSpec) -> BTreeSet<&str> {
+    let debuggers = spec
+        .ephemeral_containers
+        .iter()
+        .filter_map(|container| container.ephemeral_container_common.as_ref());
+    let lists = all_containers(spec).map(|container| (&container.volume_mounts, &container.volume_devices));
+    let mut names = BTreeSet::new();
+    for (mounts, devices) in lists.chain(debuggers.map(|common| (&common.volume_mounts, &common.volume_devices))) {
+        names.extend(mounts.iter().map(|mount| mount.name.as_str()));
+        names.extend(devices.iter().map(|device| device.name.as_str()));
+    }
+    names
 }
 
-/// Returns true if the volume may be missing while no container mounts it. A claim may not: a later debug container could mount it
-/// although it was refused.
+/// Returns true if the volume may be missing while no container uses it. A later debug container checks its claims when it starts.
 fn may_be_missing(volume: &Volume) -> bool {
     let source = volume.volume_source.as_ref();
     source.is_some_and(|source| {
-        memory::can_hold_secrets(source) || source.config_map.is_some() || source.host_path.is_some()
+        memory::can_hold_secrets(source)
+            || source.config_map.is_some()
+            || source.host_path.is_some()
+            || source.persistent_volume_claim.is_some()
+            || source.ephemeral.is_some()
     })
+}
+
+/// Returns the path of a claim if the host lacks it. The runtime would make an empty directory there.
+pub(crate) fn missing_path(
+    references: &References,
+    layout: &Layout,
+    pod: &PodIdentity,
+    volume: &Volume,
+) -> Option<PathBuf> {
+    let claim = persistent::usable_claim(references, pod, volume).ok()??;
+    let place = persistent::place_of(references, layout, pod, &claim).ok()?;
+    let is_missing = match &place {
+        Place::Local(directory) => !directory.is_dir(),
+        Place::Host(host) => check_host_path(host).is_err(),
+        Place::Own(_) | Place::Driver(_) | Place::Nfs(_) | Place::Device(_) => false,
+    };
+    is_missing.then(|| place.path().to_owned())
 }
 
 fn prepare_one(
@@ -241,6 +270,7 @@ pub(crate) fn is_empty_dir(volume: &Volume) -> bool {
 pub(crate) fn release(layout: &Layout, uid: &str, volumes: &[Volume]) -> io::Result<()> {
     let directory = layout.pod(uid).map_err(io::Error::other)?;
     unmount_below(&directory)?;
+    kubelet_view::hide(layout, uid)?;
     for volume in volumes.iter().filter(|volume| is_empty_dir(volume)) {
         remove_tree(&join_component(&directory.join("volumes"), &volume.name).map_err(io::Error::other)?)?;
     }
@@ -250,7 +280,7 @@ pub(crate) fn release(layout: &Layout, uid: &str, volumes: &[Volume]) -> io::Res
 /// Removes a pod's volumes and logs. Deletes nothing below a mount, because that may be a directory of the host.
 pub(crate) fn remove(layout: &Layout, pod: &PodIdentity) -> io::Result<()> {
     let directory = layout.pod(&pod.uid).map_err(io::Error::other)?;
-    let removed = unmount_below(&directory).and_then(|()| remove_tree(&directory));
+    let removed = release(layout, &pod.uid, &[]).and_then(|()| remove_tree(&directory));
     removed.and(layout.logs().remove(pod))
 }
 
@@ -408,5 +438,27 @@ mod tests {
         let kept = [keeps_mark(), keeps_mark()];
         unmount_below(pod).unwrap();
         assert_eq!(kept, [false, true]);
+    }
+
+    #[test]
+    fn a_claim_without_its_directory_stops_only_containers_that_use_it() {
+        let volume = serde_json::json!({"name": "data", "persistentVolumeClaim": {"claimName": "data"}});
+        let volume: Volume = trireme_proto::json::decode_value(&volume).unwrap().value;
+        assert!(may_be_missing(&volume));
+        for (path, expected) in [("/", false), ("/dev/null/disk", true)] {
+            let bound = serde_json::json!({"spec": {"claimRef": {"name": "data"}, "local": {"path": path}}});
+            let mut references = References::default();
+            references.volumes.insert(
+                "disk".to_owned(),
+                trireme_proto::json::decode_value(&bound).unwrap().value,
+            );
+            let missing = missing_path(
+                &references,
+                &Layout::new(PathBuf::new()),
+                &PodIdentity::default(),
+                &volume,
+            );
+            assert_eq!(missing.is_some(), expected);
+        }
     }
 }

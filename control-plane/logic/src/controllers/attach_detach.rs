@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sha2::{Digest, Sha256};
 use trireme_proto::api::{
     core::v1::{AttachedVolume, CsiPersistentVolumeSource, Node, PersistentVolume, PersistentVolumeClaim, Pod},
     meta::v1::{ObjectMeta, Time},
@@ -26,8 +25,6 @@ use crate::{
 
 /// Namespace of the keys of nodes.
 const NODES: &str = "nodes";
-/// Beginning of the names of this controller's attachments.
-const NAME_PREFIX: &str = "csi-";
 /// Annotation of an attachment that no pod needs any more, but whose node may still use the volume. The value is the time.
 const DETACH_REQUESTED_AT: &str = "trireme.io/detach-requested-at";
 /// Taint of a node whose machine is off.
@@ -111,7 +108,11 @@ impl Controller for AttachDetach {
         let mut outcome = Outcome::default();
         for attachment in own_attachments(world, &key.name) {
             let is_used = users.contains_key(node_of(attachment));
-            follow(world, attachment, source, is_used, context, &mut outcome);
+            let is_lent = !is_used && serves_twin(world, attachment);
+            if is_lent {
+                recheck_twins(context.now, &mut outcome);
+            }
+            follow(world, attachment, source, is_used || is_lent, context, &mut outcome);
         }
         if let (Some(volume), Some(source)) = (volume, source) {
             attach(world, volume, source, &users, context.now, &mut outcome);
@@ -176,7 +177,7 @@ fn users_of<'w>(world: &'w World, volume: &PersistentVolume) -> BTreeMap<&'w str
 
 fn own_attachments<'w>(world: &'w World, volume: &str) -> impl Iterator<Item = &'w VolumeAttachment> {
     let attachments = world.attachments_of_volume(volume);
-    attachments.filter(|attachment| metadata_of(*attachment).name.starts_with(NAME_PREFIX))
+    attachments.filter(|attachment| metadata_of(*attachment).name.starts_with(storage::ATTACHMENT_PREFIX))
 }
 
 /// Deletes an attachment that no pod needs, as soon as its node no longer uses the volume.
@@ -281,6 +282,12 @@ fn attach(
                 let message = format!("AttachVolume.Attach failed for volume {name:?} : {}", error.message);
                 outcome.events.extend(tell(pods, "FailedAttachVolume", &message));
             }
+        } else if world
+            .get::<VolumeAttachment>(&ObjectKey::new("", storage::attachment_name(source, node)))
+            .is_some()
+        {
+            // Another volume of the same disk has made it, and may be deleting it.
+            recheck_twins(now, outcome);
         } else if !is_shared && !attached.is_empty() {
             let others = users.iter().filter(|(other, _)| attached.contains(*other));
             let others: Vec<&Pod> = others.flat_map(|(_, pods)| pods.iter().copied()).collect();
@@ -291,17 +298,35 @@ fn attach(
         } else if !is_shared && is_taken_by_twin(world, volume, node) {
             let message = format!("Multi-Attach error for volume {name:?} {}", blocked_by(pods[0], &[]));
             outcome.events.extend(tell(pods, "FailedAttachVolume", &message));
-            // No change of the other volume wakes this one.
-            outcome.requeue_at = times::earlier(
-                outcome.requeue_at,
-                Some(times::plus_seconds(now, TWIN_VOLUME_RECHECK_SECONDS)),
-            );
+            recheck_twins(now, outcome);
         } else if world.get::<Node>(&ObjectKey::new("", *node)).is_some() {
             attached.insert(*node);
             let attachment = new_attachment(name, source, node);
             outcome.writes.push(Write::Create(Box::new(attachment)));
         }
     }
+}
+
+/// Reconciles a volume again soon. No change of another volume of the same disk wakes it.
+fn recheck_twins(now: Time, outcome: &mut Outcome) {
+    outcome.requeue_at = times::earlier(
+        outcome.requeue_at,
+        Some(times::plus_seconds(now, TWIN_VOLUME_RECHECK_SECONDS)),
+    );
+}
+
+/// Returns true if a pod needs the attachment for any volume of its disk. The volume that the attachment names can be gone.
+fn serves_twin(world: &World, attachment: &VolumeAttachment) -> bool {
+    let node = node_of(attachment);
+    let pods = world.pods_on_node(node).filter(|pod| holds_volumes(pod));
+    let mut sources = pods.flat_map(storage::claim_keys_of).filter_map(|key| {
+        let claim = world.get(&key)?;
+        let volume = world.get(&volume_key(claim)?)?;
+        storage::csi_source(volume).filter(|_| storage::are_bound(volume, claim))
+    });
+    sources.any(|source| {
+        must_attach(world, &source.driver) && storage::attachment_name(source, node) == metadata_of(attachment).name
+    })
 }
 
 /// Returns true if another volume of the same disk is attached to another node. Of two that want to be, the first by name wins.
@@ -347,14 +372,9 @@ fn tell(pods: &[&Pod], reason: &str, message: &str) -> Vec<EventRecord> {
 }
 
 fn new_attachment(volume: &str, source: &CsiPersistentVolumeSource, node: &str) -> VolumeAttachment {
-    let identity = format!("{}{}{node}", source.volume_handle, source.driver);
-    let digest: String = Sha256::digest(identity)
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
     VolumeAttachment {
         metadata: Some(ObjectMeta {
-            name: format!("{NAME_PREFIX}{digest}"),
+            name: storage::attachment_name(source, node),
             ..ObjectMeta::default()
         }),
         spec: Some(VolumeAttachmentSpec {

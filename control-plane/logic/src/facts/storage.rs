@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, collections::BTreeMap, sync::LazyLock};
 
+use sha2::{Digest as _, Sha256};
 use trireme_proto::api::{
     core::v1::{
         CsiPersistentVolumeSource, ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec,
@@ -79,6 +80,19 @@ pub fn csi_source(volume: &PersistentVolume) -> Option<&CsiPersistentVolumeSourc
 pub fn inline_drivers(pod: &Pod) -> impl Iterator<Item = &str> {
     let volumes = pods::spec(pod).volumes.iter();
     volumes.filter_map(|volume| Some(volume.volume_source.as_ref()?.csi.as_ref()?.driver.as_str()))
+}
+
+/// Beginning of each [`attachment_name`].
+pub const ATTACHMENT_PREFIX: &str = "csi-";
+
+/// Returns the name of the volume's attachment to a node. Volumes with one handle share it.
+pub fn attachment_name(source: &CsiPersistentVolumeSource, node: &str) -> String {
+    let identity = format!("{}{}{node}", source.volume_handle, source.driver);
+    let digest: String = Sha256::digest(identity)
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    format!("{ATTACHMENT_PREFIX}{digest}")
 }
 
 /// Returns the name by which the status of a node lists the volume.

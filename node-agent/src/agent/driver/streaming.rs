@@ -140,6 +140,7 @@ mod tests {
             state,
             image: String::new(),
             image_id: String::new(),
+            user: None,
             created_at: Moment::default(),
             started_at: Moment::default(),
             finished_at: Moment::default(),

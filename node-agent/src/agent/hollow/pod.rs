@@ -151,6 +151,7 @@ impl HollowPod {
             sandbox_id,
             pod: self.identity.clone(),
             image_id: config.image.clone(),
+            user: None,
             name: config.name,
             attempt: config.attempt,
             state: ContainerState::Running,

@@ -228,7 +228,8 @@ async fn a_container_does_not_start_on_a_volume_that_is_not_mounted() {
         r#""csi":{"driver":"disks.example.com"}"#,
     ] {
         let mut bench = bench(None, None);
-        let text = format!(r#"{{"spec":{{"containers":[],"volumes":[{{"name":"data",{source}}}]}}}}"#);
+        let app = r#"{"volumeMounts":[{"name":"data"}]}"#;
+        let text = format!(r#"{{"spec":{{"containers":[{app}],"volumes":[{{"name":"data",{source}}}]}}}}"#);
         let pod: Pod = trireme_proto::json::decode(text.as_bytes()).unwrap().value;
         bench.order.identity.uid = "u1".to_owned();
         bench.order.pod = Some(Arc::new(pod));

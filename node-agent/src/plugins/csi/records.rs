@@ -166,15 +166,14 @@ impl Records {
         self.published.keys()
     }
 
-    /// Returns the record of a volume that is mounted for all pods, if no pod but this one uses it.
+    /// Returns the record of a volume that is mounted for all pods, if it is published nowhere else.
     pub(super) fn surplus(&self, uid: &str, volume: &Published) -> Option<Staged> {
         let wanted = volume.staged();
-        let others = self.published.iter().filter(|(other, _)| *other != uid);
         let is_used = || {
-            others
-                .into_iter()
-                .flat_map(|(_, volumes)| volumes.values())
-                .any(|other| other.staged() == wanted)
+            self.published.iter().any(|(pod, volumes)| {
+                let mut others = volumes.values().filter(|other| pod != uid || other.name != volume.name);
+                others.any(|other| other.staged() == wanted)
+            })
         };
         self.staged.get(&wanted).filter(|_| !is_used()).cloned()
     }
@@ -287,6 +286,9 @@ mod tests {
         let of_a = records.of_pod("a").remove(0);
         assert_eq!(records.surplus("a", &of_a), None, "the other pod uses it");
         records.remove_published("b", "pvc-1").unwrap();
+        records.add_published("a", &volume("twin", "v1")).unwrap();
+        assert_eq!(records.surplus("a", &of_a), None, "the pod has it under another name");
+        records.remove_published("a", "twin").unwrap();
         let surplus = records.surplus("a", &of_a).unwrap();
         records.remove_staged(&surplus).unwrap();
         records.remove_published("a", "pvc-1").unwrap();

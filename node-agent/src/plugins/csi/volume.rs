@@ -5,7 +5,7 @@ use crate::pod::References;
 use crate::pod::resources::MILLI_PER_UNIT;
 use crate::pod::spec::spec_of;
 use crate::runtime::PodIdentity;
-use crate::volume::persistent;
+use crate::volume::{persistent, used_volumes};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use trireme_proto::api::core::v1::{
@@ -66,6 +66,10 @@ pub(crate) fn of_pod(pod: &Pod, identity: &PodIdentity, references: &References)
         })
     });
     let mut found: Vec<DriverVolume> = found.collect();
+    if !found.is_empty() {
+        let used = used_volumes(spec_of(pod));
+        found.retain(|volume| used.contains(volume.volume.as_str()));
+    }
     // A claim is published once, however often the pod names it. Each mount in a container has its own `readOnly`.
     let written = found.iter().filter(|volume| !volume.is_read_only);
     let written: BTreeSet<_> = written.filter_map(|volume| volume.claim.clone()).collect();
@@ -146,11 +150,11 @@ impl DriverVolume {
 
     /// Returns the attachment of the volume to this node.
     pub(super) fn attachment<'a>(&self, references: &'a References) -> Option<&'a VolumeAttachment> {
-        let is_own = |attachment: &&VolumeAttachment| {
-            let source = attachment.spec.as_ref().and_then(|spec| spec.source.as_ref());
-            source.and_then(|source| source.persistent_volume_name.as_deref()) == Some(self.name.as_str())
-        };
-        references.attachments.values().find(is_own)
+        let volume = references.volumes.get(&self.name)?;
+        references
+            .attachments
+            .values()
+            .find(|attachment| attaches(attachment, volume))
     }
 
     /// Returns the reason why the volume cannot be mounted yet, if it is not attached.
@@ -255,6 +259,24 @@ impl DriverVolume {
     }
 }
 
+/// Returns true if an attachment serves a volume. All volumes with one handle share the attachment whose name has that handle's digest.
+pub(crate) fn attaches(attachment: &VolumeAttachment, volume: &PersistentVolume) -> bool {
+    let Some(spec) = &attachment.spec else { return false };
+    let named = spec
+        .source
+        .as_ref()
+        .and_then(|source| source.persistent_volume_name.as_ref());
+    let source = volume
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.persistent_volume_source.as_ref()?.csi.as_ref());
+    named == volume.metadata.as_ref().map(|meta| &meta.name)
+        || source.zip(attachment.metadata.as_ref()).is_some_and(|(source, meta)| {
+            let digest = Sha256::digest(format!("{}{}{}", source.volume_handle, source.driver, spec.node_name));
+            meta.name == format!("csi-{}", hex::encode(digest))
+        })
+}
+
 /// Returns the name by which the status of a node lists a volume.
 pub(super) fn name_on_node(driver: &str, handle: &str) -> String {
     format!("kubernetes.io/csi/{driver}^{handle}")
@@ -314,8 +336,10 @@ mod tests {
     }
 
     fn pod() -> (Pod, PodIdentity) {
+        let app =
+            json!({"volumeMounts": [{"name": "data"}, {"name": "inline"}, {"name": "scratch"}, {"name": "lost"}]});
         let pod = decoded(
-            &json!({"spec": {"serviceAccountName": "shop", "containers": [], "volumes": [
+            &json!({"spec": {"serviceAccountName": "shop", "containers": [app], "volumes": [
                 {"name": "data", "persistentVolumeClaim": {"claimName": "data"}},
                 {"name": "inline", "csi": {"driver": "disks"}},
                 {"name": "scratch", "emptyDir": {}},
@@ -445,12 +469,36 @@ mod tests {
     #[test]
     fn a_claim_is_published_read_only_if_all_its_names_are() {
         for second in [false, true] {
-            let twice = decoded(&json!({"spec": {"containers": [], "volumes": [
+            let app = json!({"volumeMounts": [{"name": "a"}, {"name": "b"}]});
+            let twice = decoded(&json!({"spec": {"containers": [app], "volumes": [
                 {"name": "a", "persistentVolumeClaim": {"claimName": "data", "readOnly": true}},
                 {"name": "b", "persistentVolumeClaim": {"claimName": "data", "readOnly": second}},
             ]}}));
             let volumes = of_pod(&twice, &pod().1, &references(&json!({})));
             assert_eq!([volumes[0].is_read_only, volumes[1].is_read_only], [second; 2]);
+        }
+    }
+
+    #[test]
+    fn a_volume_is_left_out_until_a_container_uses_it() {
+        let ((mut pod, identity), references) = (pod(), references(&json!({})));
+        pod.spec.as_mut().unwrap().containers.clear();
+        assert_eq!(of_pod(&pod, &identity, &references), []);
+        pod.spec.as_mut().unwrap().ephemeral_containers = vec![decoded(&json!({"volumeDevices": [{"name": "data"}]}))];
+        assert_eq!(of_pod(&pod, &identity, &references).len(), 1);
+    }
+
+    #[test]
+    fn the_attachment_of_another_volume_serves_if_it_has_the_same_handle() {
+        for (identity, expected) in [("v1disksn", true), ("v2disksn", false)] {
+            let attachment = decoded(&json!({
+                "metadata": {"name": format!("csi-{}", hex::encode(Sha256::digest(identity)))},
+                "spec": {"attacher": "disks", "nodeName": "n", "source": {"persistentVolumeName": "other"}},
+            }));
+            assert_eq!(
+                attaches(&attachment, &references(&json!({})).volumes["pvc-1"]),
+                expected
+            );
         }
     }
 }

@@ -9,12 +9,14 @@ use super::termination;
 use crate::cgroups::{
     CPU_PERIOD_MICROS, GroupDriver, GroupVersion, Hierarchies, agent_group, cpu_quota_micros, cpu_shares,
 };
+use crate::limits::STATUS_GROUPS_MAX;
 use crate::paths::log_file_name;
 use crate::pod::user_namespace::IDS_PER_POD;
 use crate::time::Moment;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::LazyLock;
+use trireme_proto::api::core::v1::LinuxContainerUser;
 use trireme_proto::cri::v1 as cri;
 
 /// Annotation with the image name from the pod. The runtime may list another name of the image.
@@ -429,6 +431,18 @@ pub(super) fn status_without_details(listed: &cri::Container, may_run: bool) -> 
     }
 }
 
+/// Returns `None` for a user with too many groups. A part of the list would mislead.
+fn container_user(user: cri::ContainerUser) -> Option<LinuxContainerUser> {
+    let user = user
+        .linux
+        .filter(|user| user.supplemental_groups.len() <= STATUS_GROUPS_MAX)?;
+    Some(LinuxContainerUser {
+        uid: user.uid,
+        gid: user.gid,
+        supplemental_groups: user.supplemental_groups,
+    })
+}
+
 pub(super) fn container_info(listed: cri::Container, status: cri::ContainerStatus) -> ContainerInfo {
     let metadata = listed.metadata.unwrap_or_default();
     let listed_image = listed.image.map(|image| image.image).unwrap_or_default();
@@ -454,6 +468,7 @@ pub(super) fn container_info(listed: cri::Container, status: cri::ContainerStatu
             .cloned()
             .unwrap_or(listed_image),
         image_id: status.image_ref,
+        user: status.user.and_then(container_user),
         created_at: Moment::from_nanos(status.created_at),
         started_at: Moment::from_nanos(status.started_at),
         finished_at: Moment::from_nanos(status.finished_at),
@@ -686,5 +701,22 @@ mod tests {
         let linux = sandbox_config(&SandboxConfig::default(), "node").linux.unwrap();
         let user = linux.security_context.unwrap().run_as_user.unwrap();
         assert!((1..i64::from(IDS_PER_POD)).contains(&user.value));
+    }
+
+    #[test]
+    fn a_user_is_reported_unless_it_has_too_many_groups() {
+        for (count, expected) in [(STATUS_GROUPS_MAX, true), (STATUS_GROUPS_MAX + 1, false)] {
+            let mut status = cri::ContainerStatus::default();
+            status
+                .user
+                .get_or_insert_default()
+                .linux
+                .get_or_insert_default()
+                .supplemental_groups = vec![7; count];
+            assert_eq!(
+                container_info(cri::Container::default(), status).user.is_some(),
+                expected
+            );
+        }
     }
 }

@@ -273,6 +273,7 @@ fn describe(id: String, directory: &Path, record: ContainerRecord) -> Result<Con
         state,
         image: record.image,
         image_id: record.image_id,
+        user: None,
         created_at: record.created_at,
         started_at,
         finished_at: exit.finished_at,

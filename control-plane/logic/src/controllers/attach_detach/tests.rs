@@ -204,3 +204,20 @@ fn two_volumes_of_one_disk_are_not_attached_to_two_nodes() {
     attend(&mut harness);
     assert_eq!(attached_to(&harness), ["node-1"]);
 }
+
+#[test]
+fn two_volumes_of_one_disk_share_their_attachment_to_a_node() {
+    let mut harness = cluster(&json!({}), "ReadWriteMany");
+    add_volume(&mut harness, "copy", "restored", "ReadWriteMany");
+    run_on(&mut harness, "first", "node-0");
+    run_with_claim(&mut harness, "second", "node-0", "restored");
+    let shared = harness.list::<VolumeAttachment>()[0].clone();
+    for (pod, expected) in [("first", vec![&shared]), ("second", Vec::new())] {
+        harness.delete::<Pod>("default", pod, Some(0));
+        harness.settle();
+        harness.pass_seconds(TWIN_VOLUME_RECHECK_SECONDS);
+        let mut left = harness.list::<VolumeAttachment>();
+        left.retain(|attachment| !owners::is_terminating(*attachment));
+        assert_eq!(left, expected, "without {pod}");
+    }
+}
