@@ -10,6 +10,7 @@ use tokio::sync::watch;
 pub use trireme_mvcc::types::*;
 
 use crate::flow_control::{FlowControl, Overloaded, PriorityLevel, Requester};
+pub use crate::freshness::Freshness;
 pub use crate::pages::RangePages;
 pub use crate::watch::{TopicExtractor, TopicFilter};
 
@@ -216,15 +217,10 @@ pub trait Kv: Send + Sync + 'static {
     /// [`KvError::Stopped`].
     async fn wait_applied(&self, revision: Revision) -> Result<(), KvError>;
 
-    /// Tells, now and after each change, whether this server's replica is up to date. `None` for an unreplicated store.
-    fn contact(&self) -> Option<watch::Receiver<bool>> {
+    /// Returns the freshness of this server's replica, which has none without contact to a leader. The receiver is notified only
+    /// when contact begins or ends. `None` for an unreplicated store.
+    fn contact(&self) -> Option<watch::Receiver<Option<Freshness>>> {
         None
-    }
-
-    /// Returns the revision with which this replica last caught up; `None` while it is not up to date. Unlike
-    /// [`contact`](Self::contact), this is also right just after a pause of the process.
-    fn current_since(&self) -> Option<Revision> {
-        self.contact().is_none_or(|contact| *contact.borrow()).then_some(0)
     }
 }
 

@@ -15,6 +15,7 @@ pub mod engine;
 mod faults;
 mod file_lock;
 pub mod flow_control;
+mod freshness;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod integrity;

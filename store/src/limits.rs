@@ -230,6 +230,8 @@ pub const CONTACT_PERIOD: Duration = Duration::from_secs(1);
 pub const BELONGING_PERIOD: Duration = Duration::from_secs(10);
 /// Number of longest election timeouts without contact after which a replica counts as outdated.
 pub const CONTACT_ELECTIONS: u32 = 4;
+/// Gain of the wall clock on the monotonic clock from which on the machine counts as having been suspended.
+pub const SUSPENSION_MIN: Duration = Duration::from_secs(1);
 /// Interval at which the progress of a replica is recorded.
 pub const PROGRESS_NOTE_PERIOD: Duration = Duration::from_millis(250);
 

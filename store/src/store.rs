@@ -20,7 +20,7 @@ use crate::engine::sliced::encode_nothing;
 use crate::engine::{EngineError, StateUsage};
 use crate::flow_control::{FlowControl, FlowControlUsage, PriorityLevel, Requester, seat_per_item};
 use crate::kv::{
-    Consistency, HashKv, KeyRange, Kv, KvError, Leadership, LeaseGranted, LeaseStatus, Leases, RangeRequest,
+    Consistency, Freshness, HashKv, KeyRange, Kv, KvError, Leadership, LeaseGranted, LeaseStatus, Leases, RangeRequest,
     RangeResponse, Revision, TopicFilter, Txn, TxnResponse, WatchRequest, Watcher,
 };
 use crate::metrics::Page;
@@ -274,7 +274,7 @@ impl Store {
     /// Returns true if this replica is up to date. False before it has heard from a leader, while it is cut off from
     /// the others, and after it was removed.
     pub fn is_current(&self) -> bool {
-        *self.node.contact.borrow()
+        self.node.contact.borrow().is_some()
     }
 
     /// Reason for the quarantine of this server, if it is quarantined. It then takes no part in the cluster, even after
@@ -588,12 +588,8 @@ impl Kv for Store {
         self.node.hub.wait_applied(revision).await
     }
 
-    fn contact(&self) -> Option<watch::Receiver<bool>> {
+    fn contact(&self) -> Option<watch::Receiver<Option<Freshness>>> {
         Some(self.node.contact.subscribe())
-    }
-
-    fn current_since(&self) -> Option<Revision> {
-        self.node.freshness.since().filter(|_| self.is_current())
     }
 }
 

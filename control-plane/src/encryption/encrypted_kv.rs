@@ -8,8 +8,8 @@ use trireme_logic::kind::KindInfo;
 use trireme_store::{
     flow_control::{FlowControl, PriorityLevel, Requester},
     kv::{
-        Consistency, Event, HashKv, KeyRange, KeyValue, Kv, KvError, Leadership, Op, OpResponse, RangeRequest,
-        RangeResponse, Revision, TopicFilter, Txn, TxnResponse, WatchBatch, WatchRequest, Watcher,
+        Consistency, Event, Freshness, HashKv, KeyRange, KeyValue, Kv, KvError, Leadership, Op, OpResponse,
+        RangeRequest, RangeResponse, Revision, TopicFilter, Txn, TxnResponse, WatchBatch, WatchRequest, Watcher,
     },
 };
 
@@ -254,12 +254,8 @@ impl Kv for EncryptedKv {
         self.inner.wait_applied(revision).await
     }
 
-    fn contact(&self) -> Option<watch::Receiver<bool>> {
+    fn contact(&self) -> Option<watch::Receiver<Option<Freshness>>> {
         self.inner.contact()
-    }
-
-    fn current_since(&self) -> Option<Revision> {
-        self.inner.current_since()
     }
 }
 

@@ -1,10 +1,7 @@
 //! Creates the tokens of service accounts, and identifies callers by these tokens, by bootstrap tokens, by those of external issuers,
 //! and by those that a webhook knows.
 
-use std::sync::{
-    Arc, OnceLock,
-    atomic::{AtomicI64, Ordering},
-};
+use std::sync::{Arc, OnceLock};
 
 use tokio::time::timeout;
 use trireme_logic::{
@@ -47,8 +44,7 @@ pub(crate) struct AccountTokens {
     authenticators: Arc<Authenticators>,
     environment: Environment,
     issuer: OnceLock<String>,
-    /// Revision that the world, the permissions and the keys have reached after a time without contact.
-    caught_up: AtomicI64,
+    contact: Arc<Contact>,
 }
 
 /// Reason why a token is refused.
@@ -174,16 +170,17 @@ impl AccountTokens {
         kv: Arc<dyn Kv>,
         world: Arc<WorldCache>,
         (keys, authenticators): (Arc<TokenKeys>, Arc<Authenticators>),
-        environment: Environment,
+        registry: &Registry,
     ) -> Arc<Self> {
+        registry.contact().set_caches(world.clone(), keys.clone());
         Arc::new(Self {
             kv,
             world,
             keys,
             authenticators,
-            environment,
+            environment: registry.environment().clone(),
             issuer: OnceLock::new(),
-            caught_up: AtomicI64::new(0),
+            contact: registry.contact().clone(),
         })
     }
 
@@ -318,7 +315,7 @@ impl AccountTokens {
         permit: &RequestPermit,
         request: TokenRequest,
     ) -> Result<TokenRequest, ApiError> {
-        Contact::confirm(&*self.kv, permit).await?;
+        self.contact.confirm(permit).await?;
         let key = permit.request().key();
         if let Some(node) = permit.identity().node_name() {
             let spec = request.spec.clone().unwrap_or_default();
@@ -484,26 +481,13 @@ impl AccountTokens {
     }
 
     /// Waits until the world shows everything that was stored before this call.
-    async fn catch_up(&self) -> Result<i64, ApiError> {
-        let revision = latest_revision(&*self.kv).await?;
-        self.world.wait_for(revision).await?;
-        Ok(revision)
+    async fn catch_up(&self) -> Result<(), ApiError> {
+        self.world.wait_for(latest_revision(&*self.kv).await?).await
     }
 
     /// Waits until this server knows the revocations that it has missed without contact.
     pub(crate) async fn catch_up_if_outdated(&self) -> Result<(), ApiError> {
-        let revision = match self.kv.current_since() {
-            Some(since) if since <= self.caught_up.load(Ordering::Acquire) => return Ok(()),
-            // The world and the keys follow the replica in tasks of their own.
-            Some(since) => since,
-            None => latest_revision(&*self.kv).await?,
-        };
-        self.world.wait_for(revision).await?;
-        self.authorizer().reach(revision).await;
-        // The box keeps this rare step out of the future of each request.
-        Box::pin(self.keys.reach(revision)).await?;
-        self.caught_up.fetch_max(revision, Ordering::Release);
-        Ok(())
+        self.contact.catch_up().await.map(drop)
     }
 }
 

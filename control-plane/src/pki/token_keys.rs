@@ -191,14 +191,15 @@ impl TokenKeys {
 
     /// Uses keys that were read, unless a later read was faster. They could contain a key that is revoked by now.
     fn adopt(&self, ring: KeyRing) {
+        // A token of a revoked key must not pass by memory once the new keys are visible.
+        let mut verified = self.verified.write().unwrap_or_else(PoisonError::into_inner);
         let mut present = self.ring.write().unwrap_or_else(PoisonError::into_inner);
         if ring.revision < present.revision {
             return;
         }
         *present = Arc::new(ring);
         drop(present);
-        // A token of a revoked key must not pass by memory.
-        self.verified.write().unwrap_or_else(PoisonError::into_inner).clear();
+        verified.clear();
     }
 
     fn open(&self, kv: &KeyValue) -> Option<(String, SigningKey)> {

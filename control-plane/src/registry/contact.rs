@@ -2,23 +2,46 @@
 //!
 //! Clients then switch to another server. The limit is longer than an election.
 
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicI64, Ordering},
+};
+
 use futures::future::BoxFuture;
 use tokio::sync::watch;
-use trireme_store::kv::Kv;
+use trireme_store::kv::{Freshness, Kv, Revision};
 
-use super::{ReadFrom, latest_revision};
+use super::{ReadFrom, latest_revision, world_cache::WorldCache};
 use crate::{
     auth::{Permit, Role},
+    pki::TokenKeys,
     status::ApiError,
 };
 
-/// True while the leader updates this replica; `None` if it is the only one.
-#[derive(Clone)]
-pub(crate) struct Contact(Option<watch::Receiver<bool>>);
+/// Contact of this server's replica with the leader.
+pub(crate) struct Contact {
+    kv: Arc<dyn Kv>,
+    /// `None` for an unreplicated store.
+    freshness: Option<watch::Receiver<Option<Freshness>>>,
+    /// State that credentials and permissions depend on. It follows the replica in tasks of its own.
+    caches: OnceLock<(Arc<WorldCache>, Arc<TokenKeys>)>,
+    /// Revision that the caches have reached after a time without contact.
+    caught_up: AtomicI64,
+}
 
 impl Contact {
-    pub(super) fn of(kv: &dyn Kv) -> Self {
-        Self(kv.contact())
+    pub(super) fn of(kv: Arc<dyn Kv>) -> Arc<Self> {
+        Arc::new(Self {
+            freshness: kv.contact(),
+            kv,
+            caches: OnceLock::new(),
+            caught_up: AtomicI64::new(0),
+        })
+    }
+
+    /// Sets the caches that [`catch_up`](Self::catch_up) waits for. Only the first call has an effect.
+    pub(crate) fn set_caches(&self, world: Arc<WorldCache>, keys: Arc<TokenKeys>) {
+        let _ = self.caches.set((world, keys));
     }
 
     /// Refuses a read that would accept stale data while the replica is not updated. Linearizable reads check this
@@ -32,35 +55,61 @@ impl Contact {
 
     /// Refuses requests that depend on new changes while the replica is not updated.
     pub(super) fn check_current(&self) -> Result<(), ApiError> {
-        let is_current = self.0.as_ref().is_none_or(|contact| *contact.borrow());
+        let is_current = self.freshness.as_ref().is_none_or(|last| last.borrow().is_some());
         if is_current { Ok(()) } else { Err(outdated()) }
+    }
+
+    /// Waits until this server knows the revocations that it has missed without contact, and returns their revision.
+    ///
+    /// A current server returns `None` at once. An outdated one waits for a leader like a write.
+    pub(crate) async fn catch_up(&self) -> Result<Option<Revision>, ApiError> {
+        let Some(freshness) = &self.freshness else {
+            return Ok(None);
+        };
+        let since = freshness.borrow().and_then(Freshness::since);
+        if since.is_some_and(|since| since <= self.caught_up.load(Ordering::Acquire)) {
+            return Ok(None);
+        }
+        // The box keeps this rare step out of the future of each request.
+        Box::pin(self.reach(since)).await.map(Some)
+    }
+
+    /// Waits until the caches show a revision; `None` for the latest one.
+    async fn reach(&self, revision: Option<Revision>) -> Result<Revision, ApiError> {
+        let revision = match revision {
+            Some(revision) => revision,
+            None => latest_revision(&*self.kv).await?,
+        };
+        if let Some((world, keys)) = self.caches.get() {
+            // The world announces a revision only after its authorizer shows it.
+            world.wait_for(revision).await?;
+            keys.reach(revision).await?;
+        }
+        self.caught_up.fetch_max(revision, Ordering::Release);
+        Ok(revision)
     }
 
     /// Checks a permit again if an outdated replica has granted it. A write can still reach the leader from such a server, which
     /// may have missed a revocation.
-    ///
-    /// A current replica returns at once. An outdated one waits for a leader like a write, and then until it has caught up.
-    pub(crate) async fn confirm(kv: &dyn Kv, permit: &Permit) -> Result<(), ApiError> {
+    pub(crate) async fn confirm(&self, permit: &Permit) -> Result<(), ApiError> {
         let is_revocable = match permit.identity().role() {
             Role::Admin | Role::Server | Role::System => false,
             Role::Node | Role::User | Role::Anonymous => true,
         };
-        if !is_revocable || kv.current_since().is_some() {
-            return Ok(());
+        if is_revocable && let Some(revision) = self.catch_up().await? {
+            Box::pin(permit.confirm_at(revision)).await?;
         }
-        let revision = latest_revision(kv).await?;
-        // The box keeps this rare step out of the future of each write.
-        Box::pin(permit.confirm_at(revision)).await
+        Ok(())
     }
 
     /// Returns when the replica is no longer updated.
     pub(super) fn lost(&self) -> BoxFuture<'static, ApiError> {
-        let contact = self.0.clone();
+        let contact = self.freshness.clone();
         Box::pin(async move {
             match contact {
                 Some(mut contact) => {
                     // An error means that the store has stopped.
-                    let _ = contact.wait_for(|is_current| !is_current).await;
+                    let _ = contact.wait_for(Option::is_none).await;
                     outdated()
                 }
                 None => std::future::pending().await,

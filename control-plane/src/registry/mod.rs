@@ -130,7 +130,7 @@ pub struct Registry {
     finder: OnceLock<Arc<dyn Finder>>,
     shared_events: Arc<SharedEvents>,
     unread_watches: unread_watches::UnreadWatches,
-    contact: Contact,
+    contact: Arc<Contact>,
     /// Network settings of a new cluster.
     initial_network: OnceLock<NetworkSettings>,
     offered_ranges: pod_ranges::OfferedRanges,
@@ -150,7 +150,7 @@ impl Registry {
         let policies = PolicyCache::start(kv.clone(), &stop);
         let admission_rules = AdmissionRules::start(kv.clone(), &stop);
         Arc::new(Self {
-            contact: Contact::of(&*kv),
+            contact: Contact::of(kv.clone()),
             kv,
             environment,
             policies,
@@ -181,6 +181,10 @@ impl Registry {
         let _ = self.initial_network.set(settings);
     }
 
+    pub(crate) fn contact(&self) -> &Arc<Contact> {
+        &self.contact
+    }
+
     /// Returns the clock and the random source.
     #[must_use]
     pub fn environment(&self) -> &Environment {
@@ -206,7 +210,7 @@ impl Registry {
     }
 
     async fn commit(&self, permit: &Permit, txn: Txn) -> Result<TxnResponse, ApiError> {
-        Contact::confirm(&*self.kv, permit).await?;
+        self.contact.confirm(permit).await?;
         let level = permit.requester(0).level;
         let response = timed("commit_ms", self.kv.txn_in(level, txn, permit.fence())).await?;
         record("revision", || response.revision);

@@ -449,9 +449,9 @@ impl Server {
             open: Default::default(),
         });
         let services = EndpointConnector::install(&registry, tunnel.clone());
-        let aggregated = AggregatedServers::new(services, authorities.clone(), environment.clone());
+        let aggregated = AggregatedServers::new(services, authorities.clone(), environment);
         let trusted = (token_keys.clone(), authenticators);
-        let tokens = AccountTokens::new(kv.clone(), world.clone(), trusted, environment);
+        let tokens = AccountTokens::new(kv.clone(), world.clone(), trusted, &registry);
         Self {
             registry,
             data_keys,

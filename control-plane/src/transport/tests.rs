@@ -154,7 +154,7 @@ impl TestServer {
             &environment,
         ));
         let keys = TokenKeys::start(kv.clone(), vec!["secret"], environment.clone());
-        let tokens = AccountTokens::new(kv.clone(), world.clone(), (keys, authenticators), environment.clone());
+        let tokens = AccountTokens::new(kv.clone(), world.clone(), (keys, authenticators), &registry);
         let leader_contact = Arc::new(LeaderContact::default());
         let network = NetworkFeed::new();
         tokio::spawn(network.clone().follow(world.clone()));

@@ -8,7 +8,7 @@
 //! continue among themselves. So each server also asks the other addresses whether it is still a member. If not, it
 //! goes into quarantine.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use futures::future::join_all;
 use tokio::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use trireme_proto::peer::v1::peer_client::PeerClient;
 use super::node::Node;
 use super::pool::Purpose;
 use super::view::Member;
-use crate::kv::Revision;
+use crate::kv::Freshness;
 use crate::limits;
 
 /// Cause of the quarantine of a removed server.
@@ -30,37 +30,16 @@ pub const REMOVED: &str = "it was removed from the cluster";
 pub const CLUSTER_REPLACED: &str =
     "its cluster was recovered or restored as a new one, which runs where another server was";
 
-/// Revision with which the replica last caught up, and the time until which it counts as up to date.
-#[derive(Debug, Default)]
-pub(crate) struct Freshness(RwLock<Option<(Revision, Instant)>>);
-
-impl Freshness {
-    /// Returns that revision, unless the time is over.
-    pub(crate) fn since(&self) -> Option<Revision> {
-        let (since, until) = (*self.0.read().unwrap_or_else(PoisonError::into_inner))?;
-        (Instant::now() < until).then_some(since)
-    }
-
-    fn extend(&self, applied: Revision, until: Instant) {
-        let since = self.since().unwrap_or(applied);
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some((since, until));
-    }
-}
-
 /// Runs until `stop`, or until this server is quarantined.
 pub(crate) async fn run(node: Arc<Node>, stop: CancellationToken) {
     let grace = Duration::from_millis(node.config.timings.election_timeout_max_ms) * limits::CONTACT_ELECTIONS;
-    let mut current_at = None;
     let mut asked_at: Option<Instant> = None;
     loop {
         let round = async {
-            current_at = probe(&node, current_at, grace).await.or(current_at);
-            if let Some(at) = current_at {
-                node.freshness.extend(node.engine.revision(), at + grace);
-            }
-            let is_current = node.freshness.since().is_some();
+            let freshness = probe(&node, grace).await;
+            let is_current = freshness.is_some();
             node.contact
-                .send_if_modified(|before| std::mem::replace(before, is_current) != is_current);
+                .send_if_modified(|before| std::mem::replace(before, freshness).is_some() != is_current);
             if !is_current || asked_at.is_none_or(|at| at.elapsed() >= limits::BELONGING_PERIOD) {
                 asked_at = Some(Instant::now());
                 leave_if_told(&node).await;
@@ -79,17 +58,19 @@ pub(crate) async fn run(node: Arc<Node>, stop: CancellationToken) {
             () = round => {}
         }
     }
-    node.contact.send_replace(false);
+    node.contact.send_replace(None);
 }
 
-/// Waits until this replica has applied everything acknowledged before now, and returns that time. Gives up once the
-/// last success is too old.
-async fn probe(node: &Node, current_at: Option<Instant>, grace: Duration) -> Option<Instant> {
-    let now = Instant::now();
-    let left = current_at.map_or(Duration::ZERO, |at| (at + grace).saturating_duration_since(now));
+/// Waits until this replica has applied everything acknowledged before now. Gives up with `None` once the last success is too old.
+async fn probe(node: &Node, grace: Duration) -> Option<Freshness> {
+    let (last, next) = (*node.contact.borrow(), Freshness::lasting(grace));
+    let left = last.map_or(Duration::ZERO, Freshness::left);
     let patience = if left.is_zero() { grace } else { left };
-    let asked = tokio::time::timeout(patience, node.linearizable()).await;
-    matches!(asked, Ok(Ok(()))).then_some(now)
+    let newest = match tokio::time::timeout(patience, node.linearizable()).await {
+        Ok(Ok(())) => Some(next.after(last, node.engine.revision())),
+        Ok(Err(_)) | Err(_) => last,
+    };
+    newest.filter(|freshness| !freshness.left().is_zero())
 }
 
 /// Quarantines this server if another server says that it is not a member.
@@ -128,24 +109,5 @@ async fn ask_over(node: &Node, mut client: PeerClient<Channel>) -> Option<Belong
     match tokio::time::timeout(limits::CONDITION_TIMEOUT, client.belongs(request)).await {
         Ok(Ok(answer)) => Some(answer.get_ref().belonging()),
         Ok(Err(_)) | Err(_) => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_pause_ends_the_freshness_without_a_probe() {
-        let (freshness, grace) = (Freshness::default(), Duration::from_secs(3));
-        assert_eq!(freshness.since(), None);
-        for applied in [5, 6] {
-            freshness.extend(applied, Instant::now() + grace);
-            assert_eq!(freshness.since(), Some(5));
-        }
-        tokio::time::advance(grace).await;
-        assert_eq!(freshness.since(), None);
-        freshness.extend(9, Instant::now() + grace);
-        assert_eq!(freshness.since(), Some(9));
     }
 }

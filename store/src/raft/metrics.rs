@@ -160,7 +160,7 @@ fn consensus(node: &Node, page: &mut Page) {
     };
     let is = |yes: bool| f64::from(u8::from(yes));
     // Without a majority, the view keeps its last leader.
-    let is_current = *node.contact.borrow();
+    let is_current = node.contact.borrow().is_some();
     page.gauge("trireme_store_raft_term", "The term of consensus.", view.term as f64);
     page.gauge(
         "trireme_store_raft_is_leader",

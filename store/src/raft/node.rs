@@ -39,7 +39,7 @@ use super::{announce, contact, membership, progress};
 use crate::blocking;
 use crate::engine::{Engine, EngineOptions};
 use crate::integrity::Samples;
-use crate::kv::KvError;
+use crate::kv::{Freshness, KvError};
 use crate::limits;
 use crate::metrics::{ProcessMetrics, Registry};
 use crate::quarantine::{self, Gate};
@@ -108,9 +108,8 @@ pub(crate) struct Node {
     pub(crate) proposals: [Semaphore; 3],
     /// Routes to the leader.
     pub(crate) routes: Routes,
-    /// True if this replica is up to date.
-    pub(crate) contact: watch::Sender<bool>,
-    pub(crate) freshness: contact::Freshness,
+    /// `None` unless this replica is up to date.
+    pub(crate) contact: watch::Sender<Option<Freshness>>,
     /// Only one membership change runs at a time.
     pub(crate) membership_change: tokio::sync::Mutex<()>,
     /// Only one snapshot is received at a time.
@@ -288,8 +287,7 @@ impl Node {
             proposals: limits::PROPOSALS_IN_FLIGHT_BYTES_BY_LEVEL
                 .map(|bytes| Semaphore::new(bytes / limits::PROPOSAL_MIN_BYTES)),
             routes: Routes::default(),
-            contact: watch::Sender::new(false),
-            freshness: contact::Freshness::default(),
+            contact: watch::Sender::new(None),
             membership_change: tokio::sync::Mutex::default(),
             snapshot_slot: SnapshotSlot::default(),
             outgoing,

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::sync::watch;
 use trireme_proto::api::core::v1::Namespace;
 use trireme_store::kv::{
-    Consistency, HashKv, KvError, Leadership, RangeRequest, RangeResponse, Revision, Txn, TxnResponse, WatchBatch,
-    WatchRequest, Watcher,
+    Consistency, Freshness, HashKv, KvError, Leadership, RangeRequest, RangeResponse, Revision, Txn, TxnResponse,
+    WatchBatch, WatchRequest, Watcher,
 };
 
 use super::{
@@ -16,7 +16,8 @@ use super::{
 use crate::{
     admission::admit::{AdmissionContext, QuotaState},
     auth::Credentials,
-    registry::{DeleteOptions, ReportOutcome},
+    pki::TokenKeys,
+    registry::{DeleteOptions, ReportOutcome, world_cache::WorldCache},
 };
 
 /// A replica that stays at a revision until a linearizable read brings it up to date. Its watchers stay behind.
@@ -24,8 +25,12 @@ struct LaggingKv {
     inner: Arc<LocalKv>,
     /// 0 for no lag.
     frozen_at: Arc<AtomicI64>,
-    /// True while a leader updates the replica.
-    contact: watch::Sender<bool>,
+    /// `None` unless a leader updates the replica.
+    contact: watch::Sender<Option<Freshness>>,
+}
+
+fn current_since(revision: Revision) -> Freshness {
+    Freshness::lasting(Duration::from_hours(1)).after(None, revision)
 }
 
 /// A watcher that gets no events while its replica lags.
@@ -86,7 +91,7 @@ impl Kv for LaggingKv {
         self.inner.wait_applied(revision).await
     }
 
-    fn contact(&self) -> Option<watch::Receiver<bool>> {
+    fn contact(&self) -> Option<watch::Receiver<Option<Freshness>>> {
         Some(self.contact.subscribe())
     }
 }
@@ -104,7 +109,7 @@ impl Pair {
         let lag = Arc::new(LaggingKv {
             inner: current.kv.clone(),
             frozen_at: Arc::default(),
-            contact: watch::Sender::new(true),
+            contact: watch::Sender::new(Some(current_since(0))),
         });
         let behind = Registry::start(lag.clone(), current.registry.environment().clone());
         Self { current, behind, lag }
@@ -330,7 +335,7 @@ async fn a_server_that_is_cut_off_serves_no_old_state_and_ends_its_watches() {
     assert_eq!(list(ReadFrom::Anything).await, None);
     let mut watching = watch().await.expect("begun");
 
-    pair.lag.contact.send_replace(false);
+    pair.lag.contact.send_replace(None);
     let ended = tokio::time::timeout(DEADLINE, watching.next()).await.expect("it ends");
     let refused = [
         ended.err().map(|error| error.reason()),
@@ -343,7 +348,7 @@ async fn a_server_that_is_cut_off_serves_no_old_state_and_ends_its_watches() {
     // This read asks the leader.
     assert_eq!(get(ReadFrom::Latest).await, None);
 
-    pair.lag.contact.send_replace(true);
+    pair.lag.contact.send_replace(Some(current_since(revision)));
     assert_eq!(get(ReadFrom::Anything).await, None);
 }
 
@@ -356,11 +361,37 @@ async fn a_server_that_is_cut_off_checks_a_permit_again_before_a_write() {
     let ended = Credentials::default().provided_that(|| false);
     let revoked = Permit::node(valid.identity().clone().proven_by(ended)).expect("a node");
 
-    pair.lag.contact.send_replace(false);
+    pair.lag.contact.send_replace(None);
     let registry = &pair.behind;
     let refused = registry.update_pod_status(&revoked, &key, &uid, &running, false).await;
     assert_eq!(refused.expect_err("refused").reason(), Reason::Unauthorized);
     // The replica catches up, as after a long election.
     let stored = registry.update_pod_status(&valid, &key, &uid, &running, false).await;
     assert_eq!(stored.expect("stored"), ReportOutcome::Stored);
+}
+
+#[tokio::test]
+async fn a_write_on_a_returning_server_waits_for_the_keys_of_tokens() {
+    let pair = Pair::new().await;
+    let start = |kv: Arc<dyn Kv>| TokenKeys::start(kv, vec!["secret"], pair.behind.environment().clone());
+    let (current, behind) = (start(pair.current.kv.clone()), start(pair.lag.clone()));
+    let world = WorldCache::new();
+    tokio::spawn(world.clone().follow(pair.current.kv.clone()));
+    pair.behind.contact().set_caches(world.clone(), behind.clone());
+
+    for has_contact in [false, true] {
+        behind.ensure().await.expect("created");
+        let (keys, old) = (behind.clone(), behind.public_keys());
+        let token = Credentials::default().provided_that(move || keys.public_keys() == old);
+        let identity = node_permit("n1").identity().clone().proven_by(token);
+        let permit = Permit::node(identity.authorized_by(world.authorizer().clone())).expect("a node");
+        pair.freeze();
+        current.rotate(true).await.expect("revoked");
+        // The replica has the revocation now, but its watchers have not.
+        pair.freeze();
+        let freshness = has_contact.then(|| current_since(pair.current.revision()));
+        pair.lag.contact.send_replace(freshness);
+        let refused = pair.behind.contact().confirm(&permit).await;
+        assert_eq!(refused.expect_err("refused").reason(), Reason::Unauthorized);
+    }
 }

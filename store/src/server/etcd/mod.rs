@@ -121,7 +121,7 @@ impl Etcd {
         let mut contact = self.store.node().contact.subscribe();
         Box::pin(async move {
             // An error means that the store has stopped.
-            let _ = contact.wait_for(|is_current| !is_current).await;
+            let _ = contact.wait_for(Option::is_none).await;
         })
     }
 
