@@ -6,18 +6,28 @@ use std::{
 };
 
 use super::{ClusterKey, sealing::KEY_BYTES};
-use crate::pki::{CertificateAuthority, PkiError, files};
+use crate::{
+    limits::CLUSTER_KEYS_MAX,
+    pki::{CertificateAuthority, PkiError, files},
+};
 
 /// Name of their file beside the certificate authority.
 const FILE: &str = "cluster.key";
 
 /// The keys, oldest first. There is at least one, and none is ever removed. Clones share the keys.
 #[derive(Debug, Clone)]
-pub struct ClusterKeys(Arc<Mutex<Vec<ClusterKey>>>);
+pub struct ClusterKeys {
+    keys: Arc<Mutex<Vec<ClusterKey>>>,
+    /// Orders the writes of the file. Readers of the keys do not wait for the disk.
+    file: Arc<Mutex<()>>,
+}
 
 impl ClusterKeys {
     fn new(keys: Vec<ClusterKey>) -> Self {
-        Self(Arc::new(Mutex::new(keys)))
+        Self {
+            keys: Arc::new(Mutex::new(keys)),
+            file: Arc::default(),
+        }
     }
 
     /// Returns the key of a cluster that was founded with this authority.
@@ -49,22 +59,27 @@ impl ClusterKeys {
     /// # Errors
     /// [`PkiError::File`].
     pub fn save(&self, directory: &Path, authority: &CertificateAuthority) -> Result<(), PkiError> {
-        let (path, keys) = (directory.join(FILE), self.lock());
-        if *keys == [ClusterKey::of(authority)] && !path.exists() {
+        let _writing = self.lock_file();
+        let (path, keys) = (directory.join(FILE), self.all());
+        if keys == [ClusterKey::of(authority)] && !path.exists() {
             return Ok(());
         }
         files::write_private(&path, text_of(&keys).as_bytes())
     }
 
-    /// Adds a key, after it is on the disk. Blocking.
-    pub(crate) fn add(&self, key: ClusterKey, directory: &Path) -> Result<(), PkiError> {
-        let mut keys = self.lock();
+    /// Adds a key, after it is on the disk. Returns false if there are [`CLUSTER_KEYS_MAX`] other keys. Blocking.
+    pub(crate) fn add(&self, key: ClusterKey, directory: &Path) -> Result<bool, PkiError> {
+        let _writing = self.lock_file();
+        let mut keys = self.all();
         if !keys.contains(&key) {
-            let next = [&keys[..], &[key]].concat();
-            files::write_private(&directory.join(FILE), text_of(&next).as_bytes())?;
-            *keys = next;
+            if keys.len() >= CLUSTER_KEYS_MAX {
+                return Ok(false);
+            }
+            keys.push(key);
+            files::write_private(&directory.join(FILE), text_of(&keys).as_bytes())?;
+            *self.lock() = keys;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Returns a separate set of these keys and further ones.
@@ -104,7 +119,11 @@ impl ClusterKeys {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<ClusterKey>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lock_file(&self) -> MutexGuard<'_, ()> {
+        self.file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -149,5 +168,18 @@ mod tests {
         }
         let loaded = ClusterKeys::load(directory.path(), &authority).expect("loaded");
         assert_eq!(loaded.all(), [ClusterKey::of(&authority), new]);
+    }
+
+    #[test]
+    fn the_number_of_keys_is_limited() {
+        let directory = tempfile::tempdir().expect("directory");
+        let key = |number: usize| ClusterKey::derive(&number.to_be_bytes());
+        let keys = ClusterKeys::new((1..CLUSTER_KEYS_MAX).map(key).collect());
+        let add = |number| keys.add(key(number), directory.path()).expect("written");
+        assert!(add(CLUSTER_KEYS_MAX));
+        assert!(!add(CLUSTER_KEYS_MAX + 1));
+        assert!(add(CLUSTER_KEYS_MAX), "a call can be repeated");
+        let loaded = ClusterKeys::load(directory.path(), &authority()).expect("loaded");
+        assert_eq!([keys.all().len(), loaded.all().len()], [CLUSTER_KEYS_MAX; 2]);
     }
 }

@@ -63,12 +63,12 @@ impl KeysService {
         // A server that has lost its file must not write an incomplete one.
         self.recovery.ensure().await?;
         let (keys, directory) = (self.recovery.cluster_keys().clone(), self.pki_dir.clone());
-        if keys.all().len() >= CLUSTER_KEYS_MAX {
+        let added = tokio::task::spawn_blocking(move || keys.add(key, &directory)).await;
+        let added = added.map_err(|error| ApiError::internal("cannot store the cluster key").context(error))?;
+        if !added.map_err(|error| ApiError::internal(format!("cannot store the cluster key: {error}")))? {
             let why = format!("a cluster can have at most {CLUSTER_KEYS_MAX} cluster keys");
             return Err(ApiError::conflict_other(why));
         }
-        let added = tokio::task::spawn_blocking(move || keys.add(key, &directory)).await;
-        let added = added.map_err(|error| ApiError::internal("cannot store the cluster key").context(error))?;
-        added.map_err(|error| ApiError::internal(format!("cannot store the cluster key: {error}")))
+        Ok(())
     }
 }
