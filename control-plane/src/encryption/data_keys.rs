@@ -382,7 +382,7 @@ async fn follow(keys: Weak<DataKeys>) {
 }
 
 /// Waits for a change. Empty batches only report progress.
-async fn changed(mut watcher: Box<dyn Watcher>) -> Result<(), KvError> {
+pub(super) async fn changed(mut watcher: Box<dyn Watcher>) -> Result<(), KvError> {
     while watcher.next().await?.events.is_empty() {}
     Ok(())
 }

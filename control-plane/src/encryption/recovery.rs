@@ -3,26 +3,37 @@
 //! The store contains both, sealed with the recovery key, and so does every backup. Administrators fetch the recovery key and
 //! keep it apart from the backups. The cluster key that seals the record is the one in use.
 
-use std::{fmt, sync::Arc};
+use std::{
+    convert::Infallible,
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use bytes::Bytes;
 use prost::Message;
 use trireme_store::kv::{
     Compare, CompareResult, CompareTarget, Consistency, KeyRange, Kv, KvError, Op, RangeRequest, Revision, Txn,
+    WatchRequest,
 };
 
 use super::{
     ClusterKey, ClusterKeys, RecoveryKey, RecoveryKeys,
+    data_keys::changed,
     sealing::{self, KEY_BYTES, SEAL_BYTES},
 };
 use crate::{
     environment::Environment,
-    limits::RECOVERY_RECORD_ATTEMPTS_MAX,
+    limits::{DATA_KEY_RETRY_PAUSE, RECOVERY_RECORD_ATTEMPTS_MAX},
     pki::{Authorities, CertificateAuthority, PkiError},
 };
 
 /// Key of the record in the store.
 pub const RECOVERY_RECORD: &str = "/trireme/recovery";
+
+const MISSING_KEY: &str = "this server lacks the cluster key; copy pki/cluster.key from another server, and restart it";
 
 /// Error about a recovery key.
 #[derive(Debug, thiserror::Error)]
@@ -78,6 +89,7 @@ pub struct Recovery {
     authorities: Arc<Authorities>,
     cluster_keys: ClusterKeys,
     environment: Environment,
+    lacks_key: AtomicBool,
 }
 
 impl RecoveryRecord {
@@ -153,7 +165,44 @@ impl Recovery {
             authorities,
             cluster_keys,
             environment,
+            lacks_key: AtomicBool::new(false),
         }
+    }
+
+    /// Fails with the remedy if [`follow`](Self::follow) has found that this server lacks the cluster key in use.
+    pub(crate) fn require_key(&self) -> Result<(), &'static str> {
+        if self.lacks_key.load(Ordering::Relaxed) {
+            return Err(MISSING_KEY);
+        }
+        Ok(())
+    }
+
+    /// Checks this server's keys after each change of the record.
+    pub(crate) async fn follow(&self) -> Infallible {
+        loop {
+            if self.check_and_wait().await.is_err() {
+                tokio::time::sleep(DATA_KEY_RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    async fn check_and_wait(&self) -> Result<(), KvError> {
+        let (range, start_revision) = (KeyRange::key(RECOVERY_RECORD), self.kv.applied_revision() + 1);
+        let (record, _) = read_record(&*self.kv, Consistency::Serializable).await?;
+        let lacks_key = record.is_some_and(|record| self.lacks_key_of(&record, &self.authorities.issuer()));
+        if !self.lacks_key.swap(lacks_key, Ordering::Relaxed) && lacks_key {
+            tracing::error!("{MISSING_KEY}");
+        }
+        changed(self.kv.watch(WatchRequest { range, start_revision }).await?).await
+    }
+
+    /// Returns true if this server cannot open a record that must not be replaced.
+    fn lacks_key_of(&self, record: &RecoveryRecord, authority: &CertificateAuthority) -> bool {
+        // After a restore without the old keys, the authority is new, too.
+        let is_own = record.authority == authority.digest().to_string();
+        // A server without the file derives a key. A record with that one is the wrong one.
+        let is_right = || record.has_replaced_keys() || (is_own && !record.is_of(&ClusterKeys::of(authority)));
+        self.keys_in(record).is_none() && is_right()
     }
 
     /// Returns the keys that open keys in the store. Joining servers receive them.
@@ -209,14 +258,11 @@ impl Recovery {
         for _ in 0..RECOVERY_RECORD_ATTEMPTS_MAX {
             let (stored, revision) = read_record(&*self.kv, Consistency::Linearizable).await?;
             let stored = stored.unwrap_or_default();
-            let known = self.keys_in(&stored);
-            // After a restore without the old keys, the authority is new, too.
-            let is_own = stored.authority == authority.digest().to_string();
-            // A server without the file derives a key. A record with that one is the wrong one.
-            let is_right = || stored.has_replaced_keys() || (is_own && !stored.is_of(&ClusterKeys::of(&authority)));
-            if known.is_none() && is_right() {
+            if self.lacks_key_of(&stored, &authority) {
                 return Err(missing_key());
             }
+            let known = self.keys_in(&stored);
+            let is_own = stored.authority == authority.digest().to_string();
             let fetched_before = if known.is_some() { stored.fetched_at_seconds } else { 0 };
             let keys = known.unwrap_or_else(|| RecoveryKey::random(&self.environment).into());
             let fetched_at_seconds = match fetched_before {
@@ -295,8 +341,7 @@ async fn read_record(kv: &dyn Kv, consistency: Consistency) -> Result<(Option<Re
 }
 
 fn missing_key() -> KvError {
-    let why = "this server has not the cluster's key; copy pki/cluster.key from another server, and restart it";
-    KvError::Encryption(why.to_owned())
+    KvError::Encryption(MISSING_KEY.to_owned())
 }
 
 impl fmt::Debug for Recovery {

@@ -293,3 +293,27 @@ async fn a_record_with_the_most_keys_fits_into_a_backup() {
     let (record, _) = recovery.record_and_keys().await.expect("read");
     assert!(record.encoded_len() + 1024 < SEALED_HEADER_MAX_BYTES);
 }
+
+#[tokio::test]
+async fn a_server_notices_that_it_lacks_the_cluster_key() {
+    let (store, (_, environment)) = (Arc::new(LocalKv::new()), manual());
+    let new = RecoveryKey::random(&environment);
+    let keys = [cluster_keys().with([new.cluster_key()].into_iter()), cluster_keys()];
+    let [complete, lacking] = keys.map(|keys| recovery_with(&store, keys, &environment));
+    for recovery in [complete.clone(), lacking.clone()] {
+        tokio::spawn(async move { recovery.follow().await });
+    }
+    let id = complete.ensure().await.expect("created");
+    tokio::task::yield_now().await;
+    assert_eq!(lacking.require_key(), Ok(()));
+
+    assert!(complete.replace(&id, &new).await.expect("asked"));
+    let noticed = async {
+        while lacking.require_key().is_ok() {
+            tokio::task::yield_now().await;
+        }
+    };
+    let deadline = Duration::from_secs(30);
+    tokio::time::timeout(deadline, noticed).await.expect("noticed");
+    assert_eq!(complete.require_key(), Ok(()));
+}

@@ -25,4 +25,8 @@ impl SealingSecrets for TokenSecrets {
     async fn active(&self) -> Result<String, KvError> {
         Ok(self.recovery.active_cluster_key().await?.to_text())
     }
+
+    fn require_complete(&self) -> Result<(), &'static str> {
+        self.recovery.require_key()
+    }
 }

@@ -460,7 +460,12 @@ impl AccountTokens {
         let now = self.now();
         let proof = match self.proof(token, now).await {
             Ok(proof) => proof,
-            Err(error) => return Ok(Err(error)),
+            Err(error) => {
+                if matches!(error, RefusedToken::Invalid(InvalidToken::UnknownKey)) {
+                    self.keys.require_complete().map_err(ApiError::unavailable)?;
+                }
+                return Ok(Err(error));
+            }
         };
         let find = |world: &World| proof.user(world, recipients, now);
         let mut found = self.world.read(find);

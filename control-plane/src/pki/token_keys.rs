@@ -74,6 +74,11 @@ pub trait SealingSecrets: Send + Sync + 'static {
 
     /// Returns the secret that seals new keys.
     async fn active(&self) -> Result<String, KvError>;
+
+    /// Fails with the remedy if other servers have further secrets.
+    fn require_complete(&self) -> Result<(), &'static str> {
+        Ok(())
+    }
 }
 
 /// The last secret seals.
@@ -420,6 +425,11 @@ impl TokenKeys {
             known.insert(digest, claims.clone());
         }
         Ok(claims)
+    }
+
+    /// Fails with the remedy if other servers can have keys that this one cannot open.
+    pub(crate) fn require_complete(&self) -> Result<(), &'static str> {
+        self.secrets.require_complete()
     }
 
     /// Returns false once the key that a token names is revoked.

@@ -591,10 +591,11 @@ impl Server {
         })
     }
 
-    /// Returns the readiness check: a leader updates this server's replica, and the world follows the replica.
+    /// Returns the readiness check: this server has the cluster key, a leader updates its replica, and the world follows the replica.
     fn readiness(&self) -> Readiness {
-        let (store, world) = (self.store.clone(), self.world.clone());
+        let (store, world, recovery) = (self.store.clone(), self.world.clone(), self.recovery.clone());
         Arc::new(move || {
+            recovery.require_key()?;
             if store.leader().is_none() {
                 return Err("no leader is known".to_owned());
             }
@@ -621,6 +622,8 @@ impl Server {
             controllers,
         };
         tasks.spawn(async move { match follower.run().await {} });
+        let recovery = self.recovery.clone();
+        tasks.spawn(async move { match recovery.follow().await {} });
         let measuring = memory::watch(self.registry.clone(), self.world.clone());
         tasks.spawn(async move { match measuring.await {} });
         let (audit, policies) = (self.audit.clone(), config.audit_policy.clone());
