@@ -194,6 +194,16 @@ impl Failure {
     }
 }
 
+/// Corrects the error of a repeatable command with several steps. The cluster can become unavailable after some of them.
+pub(crate) fn between_steps(error: anyhow::Error) -> anyhow::Error {
+    let failure = Failure::of(&error);
+    if !matches!(failure.exit, Exit::Unavailable | Exit::UnknownOutcome) {
+        return error;
+    }
+    let help = "some steps may be done; see `trireme cluster status`, and run the command again";
+    failure.id(ErrorId::UnknownOutcome).help(help).into()
+}
+
 /// Returns an error of the system without its number, which repeats what the words before it say.
 pub(crate) fn without_number(text: &str) -> &str {
     text.find(" (os error ").map_or(text, |end| &text[..end])
@@ -520,5 +530,15 @@ mod tests {
         let failure = Failure::of(&wrapped);
         assert_eq!(failure.exit, Exit::NotFound);
         assert_eq!(failure.message, "hello.yaml, document 2: pods \"x\" not found");
+    }
+
+    #[test]
+    fn an_outage_between_steps_has_an_unknown_outcome() {
+        let failure = |exit| Failure::new(exit, "failed").help("nothing was changed");
+        let corrected = |exit| Failure::of(&between_steps(failure(exit).into()));
+        let outage = corrected(Exit::Unavailable);
+        assert_eq!(outage.exit, Exit::UnknownOutcome);
+        assert!(outage.help.starts_with("some steps may be done"));
+        assert_eq!(corrected(Exit::Conflict), failure(Exit::Conflict));
     }
 }

@@ -20,7 +20,7 @@ use trireme_proto::v1::{ResourceRef, RotateTokenKeyRequest};
 use self::can_i::CanIArgs;
 use self::reconcile::ReconcileArgs;
 use crate::duration;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, Failure, between_steps};
 use crate::object::Object;
 use crate::output::table::Table;
 use crate::output::{OutputArgs, print, print_objects, say, warn};
@@ -137,7 +137,9 @@ pub(crate) async fn run(args: AuthArgs, connect: &ConnectArgs) -> Result<()> {
         Verb::Reconcile(args) => reconcile::run(&args, &Session::open(connect)?).await,
         Verb::CanI(args) => can_i::run(args, &Session::open(connect)?).await,
         Verb::WhoCan(question) => who_can(&question, &Session::open(connect)?).await,
-        Verb::RotateKeys { revoke } => rotate_keys(revoke, &Session::open(connect)?).await,
+        Verb::RotateKeys { revoke } => rotate_keys(revoke, &Session::open(connect)?)
+            .await
+            .map_err(between_steps),
     }
 }
 

@@ -24,7 +24,7 @@ use trireme_proto::v1::{
 
 pub(crate) use self::backup::save as download_backup;
 use crate::command::token::create_token;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, Failure, between_steps};
 use crate::output::table::Table;
 use crate::output::{Format, OutputArgs, print, say, warn};
 use crate::session::Session;
@@ -157,8 +157,8 @@ pub(crate) async fn run(args: ClusterArgs, session: &Session) -> Result<()> {
         Verb::SupportBundle(args) => return support_bundle::run(args, session).await,
         Verb::Kubeconfig(args) => return args.run(session).await,
         Verb::Certs { output } => return keys::certificates(&output, session).await,
-        Verb::RotateCa(args) => return authority::rotate(args, session).await,
-        Verb::RotateKeys(args) => return keys::rotate(args, session).await,
+        Verb::RotateCa(args) => return authority::rotate(args, session).await.map_err(between_steps),
+        Verb::RotateKeys(args) => return keys::rotate(args, session).await.map_err(between_steps),
         Verb::Upgrade(args) => return upgrade::run(args, session).await,
         Verb::Finalize => return upgrade::finalize(session).await,
         Verb::RecoveryKey(args) => return keys::recovery_key(args, session).await,

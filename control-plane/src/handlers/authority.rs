@@ -88,7 +88,8 @@ impl KeysService {
             }
             (AuthorityAction::Finish | AuthorityAction::Force, None) => {
                 return Err(ApiError::conflict_other(
-                    "the certificate authority is not being replaced; begin with `trireme cluster rotate-ca`",
+                    "the certificate authority is not being replaced: the last replacement is complete, or none has begun; \
+                     `trireme cluster rotate-ca` begins a new one",
                 ));
             }
             (AuthorityAction::Show | AuthorityAction::Begin, _)

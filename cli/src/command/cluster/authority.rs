@@ -78,13 +78,18 @@ pub(super) async fn rotate(args: RotateCaArgs, session: &Session) -> Result<()> 
 /// Refuses to lock out the caller.
 async fn require_new_authority(session: &Session) -> Result<()> {
     let wanted = act(session, AuthorityAction::Show).await?.certificate_authorities;
-    if session.client.connection().authorities() == wanted {
+    if knows_all(&session.client.connection().authorities(), &wanted) {
         return Ok(());
     }
     let message = "your kubeconfig does not know the new certificate authority, so you would lose access";
     Err(Failure::new(Exit::Conflict, message)
         .help("write a new one first: `trireme cluster kubeconfig --output FILE`")
         .into())
+}
+
+/// Returns true if a kubeconfig's authorities begin with those of the servers. The one that signs is first, and a dropped one can follow.
+fn knows_all(known: &str, wanted: &str) -> bool {
+    known.starts_with(wanted)
 }
 
 async fn act(session: &Session, action: AuthorityAction) -> Result<RotateAuthorityResponse> {
@@ -135,5 +140,11 @@ mod tests {
             describe(&progress(3, &["b", "c"])),
             "Step 3 of 4: servers present certificates of the new authority; waiting for b, c"
         );
+    }
+
+    #[test]
+    fn a_kubeconfig_can_have_further_authorities() {
+        assert!(knows_all("new old", "new old") && knows_all("new old", "new"));
+        assert!(!knows_all("old", "new old") && !knows_all("old new", "new old"));
     }
 }
