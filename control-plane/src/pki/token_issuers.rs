@@ -26,7 +26,7 @@ use crate::limits::{
 
 /// The external issuers of a server.
 pub struct TokenIssuers {
-    known: Vec<KnownIssuer>,
+    known: Vec<Arc<KnownIssuer>>,
     recent: TokenMemory<IssuedUser>,
 }
 
@@ -36,7 +36,7 @@ struct KnownIssuer {
     /// The keys, and the time at which they were read.
     keys: Mutex<(Arc<KeySet>, Option<Instant>)>,
     /// Time of the last attempt to read them.
-    tried_at: tokio::sync::Mutex<Option<Instant>>,
+    tried_at: Arc<tokio::sync::Mutex<Option<Instant>>>,
     logins: Logins,
 }
 
@@ -80,13 +80,13 @@ impl TokenIssuers {
     /// [`TlsError`] if the certificate authorities of an issuer are unusable.
     pub fn new(issuers: Vec<TokenIssuer>) -> Result<Self, TlsError> {
         let known = issuers.into_iter().map(|issuer| {
-            Ok(KnownIssuer {
+            Ok(Arc::new(KnownIssuer {
                 tls: TlsConnector::from(public_client_config(&issuer.certificate_authority)?),
                 keys: Mutex::default(),
-                tried_at: tokio::sync::Mutex::default(),
+                tried_at: Arc::default(),
                 logins: Logins::default(),
                 issuer,
-            })
+            }))
         });
         Ok(Self {
             known: known.collect::<Result<_, TlsError>>()?,
@@ -134,34 +134,43 @@ impl KnownIssuer {
     }
 
     /// Returns the keys. Reads them if they are old, or if the one with this id is missing: the issuer may have a new one.
-    async fn keys_with(&self, id: &str) -> Arc<KeySet> {
+    async fn keys_with(self: &Arc<Self>, id: &str) -> Arc<KeySet> {
         let is_older = |time: Option<Instant>, age: Duration| time.is_none_or(|time| time.elapsed() >= age);
         let (keys, read_at) = self.keys();
         let is_known = read_at.is_some() && keys.has(id);
         if is_known && !is_older(read_at, ISSUER_KEYS_MAX_AGE) {
             return keys;
         }
-        let mut tried_at = match self.tried_at.try_lock() {
+        let mut tried_at = match self.tried_at.clone().try_lock_owned() {
             Ok(tried_at) => tried_at,
             // Another request reads them. The old ones suffice here.
             Err(_) if is_known => return keys,
-            Err(_) => self.tried_at.lock().await,
+            Err(_) => self.tried_at.clone().lock_owned().await,
         };
         // Strangers can name any key, so this is rare.
         if is_older(*tried_at, ISSUER_READ_PERIOD) {
-            let found = tokio::time::timeout(ISSUER_READ_TIMEOUT, self.read_keys()).await;
-            let now = Some(Instant::now());
-            *tried_at = now;
-            match found.unwrap_or_else(|_| Err("it does not answer in time".to_owned())) {
-                Ok(keys) => *self.keys.lock().unwrap_or_else(PoisonError::into_inner) = (Arc::new(keys), now),
-                Err(error) => tracing::warn!(
-                    issuer = self.issuer.url,
-                    error,
-                    "cannot read the keys of a token issuer"
-                ),
-            }
+            // A caller that goes away must not cancel the read: it could keep a withdrawn key in use.
+            let this = self.clone();
+            let read = tokio::spawn(async move {
+                this.refresh_keys().await;
+                *tried_at = Some(Instant::now());
+            });
+            let _ = read.await;
         }
         self.keys().0
+    }
+
+    async fn refresh_keys(&self) {
+        let found = tokio::time::timeout(ISSUER_READ_TIMEOUT, self.read_keys()).await;
+        let now = Some(Instant::now());
+        match found.unwrap_or_else(|_| Err("it does not answer in time".to_owned())) {
+            Ok(keys) => *self.keys.lock().unwrap_or_else(PoisonError::into_inner) = (Arc::new(keys), now),
+            Err(error) => tracing::warn!(
+                issuer = self.issuer.url,
+                error,
+                "cannot read the keys of a token issuer"
+            ),
+        }
     }
 
     async fn describe(&self) -> Result<Discovery, String> {
@@ -202,5 +211,36 @@ impl std::fmt::Debug for TokenIssuers {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let urls = self.known.iter().map(|known| &known.issuer.url);
         formatter.debug_list().entries(urls).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use trireme_logic::token_issuers::AuthenticationSettings;
+
+    use super::*;
+    use crate::{environment::Environment, pki::CertificateAuthority};
+
+    #[tokio::test]
+    async fn a_caller_cannot_cancel_the_read_of_the_keys() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("https://{}", listener.local_addr().expect("an address"));
+        let authority = CertificateAuthority::create("a", Environment::system().timestamp()).expect("CA");
+        let file = json!({
+            "apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration",
+            "jwt": [{
+                "issuer": {"url": url, "audiences": ["a"], "certificateAuthority": authority.certificate_pem()},
+                "claimMappings": {"username": {"claim": "sub", "prefix": ""}},
+            }],
+        });
+        let settings = AuthenticationSettings::parse(&file.to_string()).expect("a file");
+        let issuers = TokenIssuers::new(settings.issuers).expect("issuers");
+        let known = &issuers.known[0];
+        tokio::select! {
+            _ = known.keys_with("any") => panic!("the issuer has not responded"),
+            accepted = listener.accept() => drop(accepted),
+        }
+        assert!(known.tried_at.lock().await.is_some());
     }
 }

@@ -1,6 +1,6 @@
 //! The server's part of the code flow with PKCE, by which the web page gets a token. The cluster is a public client.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use http::{Request, header};
 use http_body_util::Full;
@@ -106,7 +106,7 @@ impl TokenIssuers {
         known.in_turn(known.redeem(code)).await
     }
 
-    fn named(&self, url: &str) -> Result<&KnownIssuer, LoginError> {
+    fn named(&self, url: &str) -> Result<&Arc<KnownIssuer>, LoginError> {
         let known = self.known.iter().find(|known| known.issuer.url == url);
         known.ok_or_else(|| LoginError::Unknown(url.to_owned()))
     }
