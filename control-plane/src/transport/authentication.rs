@@ -136,16 +136,13 @@ pub(super) async fn identify(
                 None => cookie::token(headers)?.map(Cow::Owned),
             };
             if let Some(token) = token {
-                let check = async {
+                let check = pin!(async {
                     if needs_current_state(uri.path()) {
                         tokens.catch_up_if_outdated().await?;
                     }
                     tokens.authenticate(&token).await
-                };
-                let (user, credentials) = match connection.get::<BodySender>() {
-                    Some(sender) => sender.check_token(check).await?,
-                    None => check.await?,
-                };
+                });
+                let (user, credentials) = within_address_limit(connection, check).await?;
                 identity = identity.acting_as(user).proven_by(credentials);
             } else {
                 require_open_path(tokens.authenticators().active().anonymous(), uri.path())?;
@@ -169,6 +166,17 @@ pub(super) async fn identify(
     record("acts_as", || identity.user());
     identity.note(|notes| notes.set_acts_as(identity.shared_user_info()));
     Ok(Some(identity))
+}
+
+/// Runs a check for a caller that is not identified yet. Only a limited number of them can wait for each address.
+pub(super) async fn within_address_limit<T>(
+    connection: &Extensions,
+    check: impl Future<Output = Result<T, ApiError>>,
+) -> Result<T, ApiError> {
+    match connection.get::<BodySender>() {
+        Some(sender) => sender.check_token(check).await,
+        None => check.await,
+    }
 }
 
 /// Refuses a caller without credentials where the configuration asks for some. Calls such as `Join` bring their own, and have a

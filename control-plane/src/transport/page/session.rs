@@ -22,7 +22,11 @@ use crate::{
     limits::{SESSION_MAX_SECONDS, SIGN_IN_MAX_BYTES},
     pki::{LoginCode, LoginError},
     status::{ApiError, Reason},
-    transport::{authentication::identify, browser::require_own_origin, rest},
+    transport::{
+        authentication::{identify, within_address_limit},
+        browser::require_own_origin,
+        rest,
+    },
 };
 
 /// State of the routes.
@@ -56,7 +60,7 @@ pub(super) async fn sign_in(State(sessions): State<Arc<Sessions>>, request: Requ
         let sent = rest::read_body(&mut body, SIGN_IN_MAX_BYTES).await?;
         let sent = serde_json::from_slice::<SignIn>(&sent)
             .map_err(|_| ApiError::bad_request("the body has neither a token nor the code of an issuer"))?;
-        sessions.sign_in(&parts, &key, sent).await
+        within_address_limit(&parts.extensions, Box::pin(sessions.sign_in(&parts, &key, sent))).await
     };
     match signed_in.await {
         Ok((user, cookies)) => with_cookies(json_response(&parts, Ok(sessions.session(Some(user)))), cookies),
@@ -81,7 +85,7 @@ pub(super) async fn issuer(State(sessions): State<Arc<Sessions>>, request: Reque
         let login = active.issuers.login(query.get("issuer")).await?;
         Ok::<_, ApiError>(json!(login))
     };
-    let login = login.await;
+    let login = within_address_limit(&parts.extensions, Box::pin(login)).await;
     json_response(&parts, login)
 }
 
@@ -95,6 +99,7 @@ impl Sessions {
                 active.issuers.redeem(&code).await?
             }
         };
+        self.tokens.catch_up_if_outdated().await?;
         let (user, credentials) = self.tokens.authenticate(&token).await?;
         let described = described(&user, "cookie", credentials.expires_at);
         if let Some(notes) = parts.extensions.get::<Arc<RequestNotes>>() {
