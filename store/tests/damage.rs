@@ -139,6 +139,45 @@ async fn a_damaged_server_takes_no_part_and_the_other_two_go_on_and_know_why() {
     cluster.wait_until_equal().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_with_an_older_copy_of_its_data_is_quarantined() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.wait_until_equal().await;
+    let leader = cluster.wait_for_leader().await;
+    let victim = cluster.follower(leader);
+    let directory = data_dir(&cluster, victim);
+    let copy = directory.with_extension("copy");
+    cluster.stop(victim).await;
+    let mut command = std::process::Command::new("cp");
+    assert!(command.arg("-a").args([&directory, &copy]).status().unwrap().success());
+    fill(&cluster.store(leader), "/k/", 10).await;
+    cluster.restart(victim).await;
+    fill(&cluster.store(leader), "/more/", 10).await;
+    cluster.wait_until_equal().await;
+    assert_eq!(cluster.store(victim).quarantined(), None, "it was only behind");
+
+    // Only the leader and the victim get this write.
+    let third = (1..=3).find(|id| ![leader, victim].contains(id)).unwrap();
+    cluster.stop(third).await;
+    write(&cluster.store(leader), put("/acknowledged", "x")).await;
+    cluster.wait_until_equal().await;
+    cluster.stop(victim).await;
+    std::fs::remove_dir_all(&directory).unwrap();
+    std::fs::rename(&copy, &directory).unwrap();
+    // The leader repeats its commit position once. With debug assertions, openraft panics if that finds the loss first.
+    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    cluster.restart(victim).await;
+    let is_quarantined = |cluster: &Cluster| cluster.store(victim).quarantined().is_some();
+    cluster.wait("the loss is found", is_quarantined).await;
+    cluster.stop(victim).await;
+    let refused = cluster.restart_as(victim, |_| {}).await.unwrap_err();
+    assert!(refused.to_string().contains("an older copy"), "{refused}");
+
+    cluster.restart(third).await;
+    cluster.wait_until_equal().await;
+    assert_eq!(get(&cluster.store(third), "/acknowledged").await, Some("x".into()));
+}
+
 /// Applies a write to the state of one stopped server, at the index of the next log entry.
 fn diverge(directory: &Path) {
     let engine = Engine::open(&directory.join("state"), EngineOptions::default()).unwrap();

@@ -356,7 +356,7 @@ impl Node {
             return true;
         }
         let condition = self.ask_condition(member).await;
-        // A voter can answer and still take no entries, such as one that has returned to older data.
+        // A voter can answer and still take no entries, such as one whose disk hangs.
         condition.is_some_and(|condition| condition.quarantine.is_empty())
             && self.wait_until_caught_up(member.id, Duration::ZERO).await.is_ok()
     }

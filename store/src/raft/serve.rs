@@ -67,15 +67,23 @@ impl Node {
     }
 
     /// Handles entries or a heartbeat.
+    ///
+    /// A heartbeat names the last entry that this server has acknowledged to its sender. A server without that entry goes
+    /// into quarantine, because its vote could elect a leader that lacks acknowledged writes (I1).
     pub(crate) async fn handle_append(&self, request: proto::AppendRequest) -> Result<proto::AppendResponse, Status> {
         self.takes_part()?;
         self.record_renewals(&request);
         let rpc = append_request(request)?;
-        self.raft
-            .append_entries(rpc)
-            .await
-            .map(|response| append_response(&response))
-            .map_err(ended)
+        let acknowledged = rpc.prev_log_id.filter(|_| rpc.entries.is_empty());
+        let response = self.raft.append_entries(rpc).await.map_err(ended)?;
+        if let (Some(lost), AppendEntriesResponse::Conflict) = (acknowledged, &response) {
+            self.quarantine(&format!(
+                "its log lacks entry {}, which it has acknowledged; its data is an older copy, or its disk has lost writes",
+                lost.index
+            ));
+        }
+        self.takes_part()?;
+        Ok(append_response(&response))
     }
 
     /// Handles a stream of appends. Each goes to openraft at once, so that appends that arrive during a sync share the
