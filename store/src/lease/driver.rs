@@ -96,7 +96,7 @@ async fn revoke(host: &impl Host, term: u64, expired: Vec<i64>) {
         };
         host.keeper().with(term, |lessor| {
             if ended {
-                lessor.remove(id);
+                lessor.revocation_ended(id);
             } else {
                 lessor.retry(id, Instant::now() + limits::LEASE_RETRY_PAUSE);
             }

@@ -204,8 +204,14 @@ impl Lessor {
         }
     }
 
-    /// Removes a lease.
-    pub(crate) fn remove(&mut self, id: i64) {
+    /// Removes an expired lease that the state no longer has. A new lease with the same id stays.
+    pub(crate) fn revocation_ended(&mut self, id: i64) {
+        if self.leases.get(&id).is_some_and(|held| held.revoking) {
+            self.remove(id);
+        }
+    }
+
+    fn remove(&mut self, id: i64) {
         if let Some(held) = self.leases.remove(&id) {
             if let Some(at) = held.expiry {
                 self.expiries.remove(&(at, id));
@@ -428,5 +434,30 @@ mod tests {
         let one = lessor.due(after(start, 5.0), 4, 4);
         assert_eq!((one.expired, one.next), (vec![1, 2, 3, 4], Some(after(start, 1.0))));
         assert_eq!(lessor.due(after(start, 5.0), 100, 4).expired.len(), 6);
+    }
+
+    #[test]
+    fn the_end_of_a_revocation_spares_a_new_lease_with_the_same_id() {
+        let (mut lessor, mut now, id) = (Lessor::default(), Instant::now(), 7);
+        let lease = Lease {
+            granted_ttl_s: 5,
+            remaining_ttl_s: 0,
+        };
+        for _ in 0..2 {
+            lessor.apply(LeaseChange::Revoked { id }, now);
+            lessor.apply(
+                LeaseChange::Set {
+                    id,
+                    lease,
+                    granted: true,
+                },
+                now,
+            );
+            lessor.revocation_ended(id);
+            now += Duration::from_secs(5);
+            assert_eq!(lessor.due(now, 1, 0).expired, [id]);
+        }
+        lessor.revocation_ended(id);
+        assert!(!lessor.contains(id));
     }
 }
