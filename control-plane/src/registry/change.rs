@@ -181,6 +181,11 @@ impl Registry {
             let charges = match &step {
                 Step::Put(object, _) => {
                     let old = reading.stored.object()?;
+                    if attempts.dry_run && self.takes_used_node_port(Some(&**old), &**object).await? {
+                        context = self.claim_context(ops, true).await?;
+                        continue;
+                    }
+                    self.require_feasible_resize(permit, &**old, &**object).await?;
                     self.charges_of_change(&**old, &**object, was_overtaken).await?
                 }
                 Step::Nothing | Step::Remove(..) => Vec::new(),

@@ -139,6 +139,18 @@ impl Registry {
         Ok(settings.with_service_ranges(ranges))
     }
 
+    /// True if a write claims the node port of another service. A dry run has no transaction that finds this. As in Kubernetes, it
+    /// accepts a taken cluster IP.
+    pub(super) async fn takes_used_node_port(
+        &self,
+        old: Option<&dyn Object>,
+        new: &dyn Object,
+    ) -> Result<bool, ApiError> {
+        let mut ports = &claims::claims_of(new) - &old.map(claims::claims_of).unwrap_or_default();
+        ports.retain(|claim| matches!(claim, Claim::NodePort(_)));
+        Ok(!ports.is_empty() && !self.taken_claims().await?.is_disjoint(&ports))
+    }
+
     async fn taken_claims(&self) -> Result<BTreeSet<Claim>, ApiError> {
         let mut taken = BTreeSet::new();
         let range = KeyRange::prefix(claims::PREFIX);

@@ -276,6 +276,9 @@ impl Registry {
         {
             return Ok(Inserted::Exists(admitted));
         }
+        if self.takes_used_node_port(None, object).await? {
+            return Ok(Inserted::ContextChanged(admitted));
+        }
         Ok(Inserted::Done(Stored::with_object(admitted.into_object(), value, 0)))
     }
 }

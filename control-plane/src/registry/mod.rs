@@ -46,6 +46,7 @@ mod policy;
 mod policy_params;
 mod read;
 mod recent_changes;
+mod resize;
 mod retry_queues;
 mod reviewer;
 mod reviewing;

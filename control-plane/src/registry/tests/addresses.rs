@@ -207,3 +207,28 @@ async fn a_full_range_is_reported_after_the_last_guess() {
     }
     assert_eq!(reason(harness.create(mk_service("more", "")).await), Reason::Invalid);
 }
+
+#[tokio::test]
+async fn a_dry_run_refuses_a_taken_node_port() {
+    let harness = Harness::new().await;
+    let (registry, permit) = (&harness.registry, system());
+    let at_port = |name: &str, port: i32| {
+        let mut service = mk_service(name, "");
+        let spec = service.spec.as_mut().expect("present");
+        spec.r#type = "NodePort".to_owned();
+        spec.ports[0].node_port = port;
+        Decoded::internal(Box::new(service))
+    };
+    for (name, port) in [("web", 30_001), ("other", 30_002)] {
+        registry
+            .create(&permit, at_port(name, port), false)
+            .await
+            .expect("created");
+    }
+    for (port, expected) in [(30_001, Some(Reason::Invalid)), (30_003, None)] {
+        let created = registry.create(&permit, at_port("new", port), true).await;
+        assert_eq!(created.err().map(|error| error.reason()), expected);
+        let changed = registry.update(&permit, at_port("other", port), true).await;
+        assert_eq!(changed.err().map(|error| error.reason()), expected);
+    }
+}

@@ -586,3 +586,29 @@ async fn a_deleted_storage_driver_is_returned() {
     let deleted = admin.delete(&format!("{drivers}/disks.example.com")).await.good();
     assert_eq!(deleted.json()["kind"], "CSIDriver");
 }
+
+#[tokio::test]
+async fn a_pod_cannot_grow_beyond_its_node() {
+    let server = TestServer::start().await;
+    let admin = Http::admin(&server);
+    let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}, "status": {"allocatable": {"cpu": "2"}}});
+    admin.post("/api/v1/nodes", &node).await.good();
+    let mut bound = pod("web");
+    bound["spec"]["nodeName"] = json!("n1");
+    bound["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "1"}});
+    let mut made = admin.post(PODS, &bound).await.good().json();
+    let mut with_cpu = |cpu: &str| {
+        made["spec"]["containers"][0]["resources"]["requests"]["cpu"] = json!(cpu);
+        made.to_string()
+    };
+    let resize = format!("{PODS}/web/resize");
+    let refused = admin.send(Method::PUT, &resize, JSON, with_cpu("3")).await;
+    assert_status(
+        &refused,
+        StatusCode::FORBIDDEN,
+        "Forbidden",
+        "cpu, requested: 3000, allocatable: 2000",
+    );
+    assert_eq!(refused.json()["details"]["causes"][0]["reason"], "NodeCapacity");
+    admin.send(Method::PUT, &resize, JSON, with_cpu("2")).await.good();
+}
