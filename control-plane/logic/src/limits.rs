@@ -296,6 +296,8 @@ pub const HOST_PORTS_PER_NODE: usize = 64;
 pub const DEVICE_RESOURCES_PER_NODE: usize = 128;
 /// Maximum number of addresses that the control plane writes to one Endpoints object.
 pub const ADDRESSES_PER_ENDPOINTS: usize = 1000;
+/// Maximum number of EndpointSlices in which a server looks for the target of one request.
+pub const SLICES_SEARCHED: usize = 16;
 /// Maximum number of endpoints that the control plane puts in one EndpointSlice.
 pub const MANAGED_ENDPOINTS_PER_SLICE: usize = 100;
 /// Number of a service's ports, times the ways in which its pods number the named target ports, from which further pods get no

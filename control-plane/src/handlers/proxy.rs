@@ -220,9 +220,9 @@ impl Finder<'_> {
         Err(no_endpoints(asked))
     }
 
-    /// Returns some ready addresses with the named port, and its number.
+    /// Returns some ready addresses with the named port, and its number. EndpointSlices count if the Endpoints have none.
     async fn some_endpoints(&self, service: &ObjectKey, port: String) -> Result<Vec<(EndpointAddress, i32)>, ApiError> {
-        let seed = self.registry.environment().seed();
+        let (seed, name) = (self.registry.environment().seed(), port.clone());
         let take = move |endpoints: &Endpoints| -> Result<Vec<_>, ApiError> {
             let mut addresses = addresses_of(endpoints, &port);
             if !addresses.is_empty() {
@@ -234,8 +234,9 @@ impl Finder<'_> {
             Ok(tried.map(|(address, number)| (address.clone(), number)).collect())
         };
         match self.read(service, take).await {
-            Err(error) if error.reason() == Reason::NotFound => Ok(Vec::new()),
-            found => found,
+            Ok(found) if !found.is_empty() => Ok(found),
+            Err(error) if error.reason() != Reason::NotFound => Err(error),
+            Ok(_) | Err(_) => Ok(self.registry.addresses_in_slices(service, &name)),
         }
     }
 

@@ -8,6 +8,7 @@ use trireme_logic::{
     network::{claims::Claim, settings::NetworkSettings},
     object::{KindOps, ObjectKey},
 };
+use trireme_proto::api::core::v1::EndpointAddress;
 use trireme_store::kv::{Consistency, KeyRange, KeyValue, KvError, RangeRequest, RangeResponse, Revision};
 
 use super::{ReadFrom, Registry, Selection};
@@ -38,6 +39,11 @@ pub trait Finder: Send + Sync {
         BTreeSet::new()
     }
 
+    /// Returns some ready addresses in a service's EndpointSlices, each with the number of the named port.
+    fn addresses_in_slices(&self, _service: &ObjectKey, _port: &str, _seed: u64) -> Vec<(EndpointAddress, i32)> {
+        Vec::new()
+    }
+
     /// Returns the estimated memory of a namespace's objects in bytes. The empty namespace has the cluster-scoped ones.
     fn footprint_bytes(&self, _namespace: &str) -> usize {
         0
@@ -63,6 +69,12 @@ impl Registry {
     pub fn find_by(&self, finder: Arc<dyn Finder>) {
         // A second index would have the same content.
         let _ = self.finder.set(finder);
+    }
+
+    /// Returns some ready addresses in a service's EndpointSlices, each with the number of the named port.
+    pub(crate) fn addresses_in_slices(&self, service: &ObjectKey, port: &str) -> Vec<(EndpointAddress, i32)> {
+        let (finder, seed) = (self.finder.get(), self.environment.seed());
+        finder.map_or_else(Vec::new, |finder| finder.addresses_in_slices(service, port, seed))
     }
 
     /// Returns the selected objects of a range, and perhaps a few others, as a range read would. `None` if the range

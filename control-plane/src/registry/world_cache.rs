@@ -11,7 +11,7 @@ use std::{
 
 use tokio::sync::{Notify, watch};
 use trireme_logic::{
-    facts::{configuration::ConfigurationKind, pods, storage},
+    facts::{configuration::ConfigurationKind, endpoint_slices, pods, storage},
     kind::{Kind, KindInfo},
     kinds::{self, Catalogue},
     network::{
@@ -25,7 +25,7 @@ use trireme_proto::{
     api::{
         apiextensions::v1::CustomResourceDefinition,
         apiregistration::v1::ApiService,
-        core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, Secret},
+        core::v1::{ConfigMap, EndpointAddress, PersistentVolume, PersistentVolumeClaim, Pod, Secret},
         storage::v1::VolumeAttachment,
     },
     parts, schema,
@@ -37,7 +37,7 @@ use trireme_store::kv::{
 use crate::{
     auth::Authorizer,
     environment::Environment,
-    limits::{CHANGE_QUEUE_BYTES, FINDER_WAIT, WORLD_RETRY_PAUSE},
+    limits::{CHANGE_QUEUE_BYTES, FINDER_WAIT, PROXY_ENDPOINTS_TRIED_MAX, WORLD_RETRY_PAUSE},
     registry::{
         Finder, Found, RecentChanges, Selection, Stored,
         change_queue::{self, ChangeReceiver, ChangeSender},
@@ -386,6 +386,10 @@ impl Finder for WorldCache {
 
     fn balanced_ports(&self, own: &ObjectKey) -> BTreeSet<Claim> {
         self.read(|world| claims::balanced_ports(world, own))
+    }
+
+    fn addresses_in_slices(&self, service: &ObjectKey, port: &str, seed: u64) -> Vec<(EndpointAddress, i32)> {
+        self.read(|world| endpoint_slices::ready_addresses(world, service, port, seed, PROXY_ENDPOINTS_TRIED_MAX))
     }
 
     fn footprint_bytes(&self, namespace: &str) -> usize {

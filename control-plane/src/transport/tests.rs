@@ -140,6 +140,7 @@ impl TestServer {
         tokio::spawn(world.clone().follow(kv.clone()));
         tokio::spawn(registry.clone().report_converters(world.clone()));
         WorldNodeObjects::open(&world);
+        registry.find_by(world.clone());
         let audit = AuditLog::new(audit_dir.path(), AuditPolicy::default(), environment.clone());
         let recorder = Recorder {
             log: audit.clone(),

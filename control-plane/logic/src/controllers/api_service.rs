@@ -16,7 +16,7 @@ use trireme_proto::api::{
 
 use crate::{
     controller::{Context, Controller, Outcome, Write},
-    facts::{conditions, owners},
+    facts::{conditions, endpoint_slices, owners},
     kind::{Kind, metadata_of},
     kinds::{AggregatedApi, api_service::AVAILABLE, custom_resource_definition::spec_of, webhook::DEFAULT_PORT},
     object::ObjectKey,
@@ -186,11 +186,15 @@ pub fn obstacle(world: &World, api: &AggregatedApi) -> Option<(&'static str, Str
         let message = format!("service/{name} in {namespace:?} is not listening on port {port}");
         return Some(("ServicePortError", message));
     };
-    let Some(endpoints) = world.get::<Endpoints>(&key) else {
+    if !endpoint_slices::ready_addresses(world, &key, &port.name, 0, 1).is_empty() {
+        return None;
+    }
+    let endpoints = world.get::<Endpoints>(&key);
+    if endpoints.is_none() && endpoint_slices::slices_of(world, &key).is_empty() {
         let message = format!("cannot find endpoints for service/{name} in {namespace:?}");
         return Some(("EndpointsNotFound", message));
-    };
-    let mut subsets = endpoints.subsets.iter();
+    }
+    let mut subsets = endpoints.into_iter().flat_map(|endpoints| &endpoints.subsets);
     let is_reached = subsets.any(|subset| {
         let has_port = subset.ports.iter().any(|known| known.name == port.name);
         has_port && !subset.addresses.is_empty()
@@ -231,6 +235,7 @@ mod tests {
 
     use serde::de::DeserializeOwned;
     use serde_json::{Value, json};
+    use trireme_proto::api::discovery::v1::EndpointSlice;
 
     use super::*;
     use crate::{
@@ -336,6 +341,13 @@ mod tests {
         assert_eq!(reason(&world), Some("MissingEndpoints"));
         let subset = json!({"addresses": [{"ip": "10.0.0.1"}], "ports": [{"name": "https", "port": 8443}]});
         put::<Endpoints>(&mut world, with("subsets", json!([subset])));
+        assert_eq!(reason(&world), None);
+
+        put::<Endpoints>(&mut world, metadata.clone());
+        let mut slice = with("endpoints", json!([{"addresses": ["10.0.0.1"]}]));
+        slice["metadata"]["labels"] = json!({"kubernetes.io/service-name": "api"});
+        slice["ports"] = subset["ports"].clone();
+        put::<EndpointSlice>(&mut world, slice);
         assert_eq!(reason(&world), None);
     }
 

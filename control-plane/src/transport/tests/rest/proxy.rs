@@ -318,3 +318,22 @@ async fn lists_count_with_the_size_of_their_encoding() {
         assert_eq!(admin.get(target).await.code, 429, "{target}");
     }
 }
+
+#[tokio::test]
+async fn a_slice_leads_only_to_the_pod_that_it_names() {
+    let server = server_with_service().await;
+    let admin = Http::admin(&server);
+    let uid = admin.get(&format!("{PODS}/web")).await.good().json()["metadata"]["uid"].clone();
+    let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+    let reference = json!({"kind": "Pod", "namespace": "default", "name": "web", "uid": uid});
+    for (reference, expected) in [(Value::Null, "no endpoints"), (reference, "port 9001")] {
+        let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+            "metadata": {"generateName": "idle-", "labels": {"kubernetes.io/service-name": "idle"}},
+            "ports": [{"name": "http", "port": 9001}], "endpoints": [{"addresses": ["10.0.0.5"], "targetRef": reference}]});
+        admin.post(slices, &slice).await.good();
+        // A list with a selector waits for the world.
+        admin.get(&format!("{slices}?labelSelector=a%3Db")).await.good();
+        let text = admin.get(&format!("{SERVICES}/idle:http/proxy/")).await.text();
+        assert!(text.contains(expected), "{text}");
+    }
+}
