@@ -14,6 +14,7 @@
 mod awaited_rooms;
 mod claim_steps;
 mod class;
+mod early_rooms;
 mod events;
 mod filters;
 mod gang;
@@ -288,6 +289,7 @@ impl Scheduler {
             searches: Searches::new(),
             claimants: Vec::new(),
             awaited_rooms: BTreeMap::new(),
+            early_rooms: BTreeMap::new(),
             next: usize::try_from(options.seed % count).unwrap_or(0),
             turn: &mut self.turn,
             rooms: &mut self.rooms,

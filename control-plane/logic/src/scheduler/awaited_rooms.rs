@@ -1,6 +1,6 @@
 //! Spares the room of pods that wait for their claims. A local volume ties such a pod to its node for good.
 //!
-//! A pass keeps that room only from the pod's own turn on. A pod of higher priority comes earlier, and takes the room only if no
+//! A pass keeps that room only from the pod's own priority on. A pod of higher priority comes earlier, and takes the room only if no
 //! other node suits it.
 
 use trireme_proto::api::core::v1::Pod;
@@ -9,7 +9,7 @@ use super::{
     Class,
     pass::{Pass, Refusal},
 };
-use crate::{facts::pods, world::PodRequest};
+use crate::facts::pods;
 
 impl<'w> Pass<'w, '_> {
     /// Notes the pods that wait for their claims.
@@ -43,8 +43,7 @@ impl<'w> Pass<'w, '_> {
         }
         let decided = decide(self);
         for &(pod, place) in others {
-            self.nodes.release(place, &PodRequest::of(pod));
-            self.neighbours.release(pod, place, self.nodes);
+            self.release_room(pod, place);
         }
         decided
     }

@@ -114,6 +114,9 @@ impl<'w> Pass<'w, '_> {
                     return Some(false);
                 }
                 let members = self.members_of(&key, needed);
+                for pod in &members.waiting {
+                    self.release_early_room(pod);
+                }
                 let is_ready = members
                     .waiting
                     .iter()

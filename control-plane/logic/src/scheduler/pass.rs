@@ -58,6 +58,8 @@ pub(super) struct Pass<'w, 's> {
     pub(super) claimants: Vec<Claimant>,
     /// Pods that waited for their claims when the pass began, by place.
     pub(super) awaited_rooms: BTreeMap<usize, Vec<&'w Pod>>,
+    /// Pods whose room is kept before their turn, by place.
+    pub(super) early_rooms: BTreeMap<usize, Vec<&'w Pod>>,
     /// Place of the node to prefer among equals.
     pub(super) next: usize,
     /// The same for profiles without preferences. It is kept from pass to pass.
@@ -118,11 +120,14 @@ impl<'w> Pass<'w, '_> {
         let mut spent = Duration::ZERO;
         let mut charges: BTreeMap<&str, Duration> = BTreeMap::new();
         self.note_awaited_rooms();
-        for turn in turns {
+        for (index, turn) in turns.iter().enumerate() {
             if self.is_at_limit(&decisions) || spent >= Duration::from_millis(self.limits.time_ms) {
                 break;
             }
             *self.deciding = Some(Arc::clone(&turn.pod));
+            if index == 0 || !turn.holds_room_beside(&turns[index - 1]) {
+                self.keep_rooms_early(&turns[index..]);
+            }
             let Some(pod) = self.world.get(&turn.pod).filter(|pod| is_ours(pod, self.profiles)) else {
                 self.queue.remove(&turn.pod);
                 continue;
@@ -163,6 +168,7 @@ impl<'w> Pass<'w, '_> {
 
     /// Decides about a pod, or about its group. Returns false if it only keeps its room.
     fn decide(&mut self, pod: &'w Pod, key: &ObjectKey, decisions: &mut Decisions) -> bool {
+        self.release_early_room(pod);
         let is_ready = self.queue.is_ready(key);
         if let Some(is_tried) = self.place_with_group(pod, decisions) {
             return is_tried;
@@ -204,7 +210,7 @@ impl<'w> Pass<'w, '_> {
     /// Finds a node for a pod: the one on which room is kept for it, or the best.
     pub(super) fn find(&mut self, class: &Class<'w>) -> Result<usize, Refusal> {
         let nominated = self.nominated_place(class.pod).filter(|place| self.is_within(*place));
-        if let Some(place) = nominated.filter(|place| self.check_place(class, *place).is_empty()) {
+        if let Some(place) = nominated.filter(|place| self.fits_own_place(class, *place)) {
             return Ok(place);
         }
         match only_node(class.pod) {

@@ -56,7 +56,7 @@ pub(super) struct Preemptions<'w> {
     /// Highest priority for which room was made on a node, by place.
     displaced: BTreeMap<usize, i32>,
     /// Highest priority for which no node can be freed, by the number of the pod's shape.
-    hopeless: BTreeMap<u64, i32>,
+    pub(super) hopeless: BTreeMap<u64, i32>,
 }
 
 /// Results of the searches of a pass, by the number of the pods' shape and their priority.

@@ -69,6 +69,13 @@ pub(super) struct QueuePosition {
     pub(super) pod: Arc<ObjectKey>,
 }
 
+impl QueuePosition {
+    /// True if both pods have one priority, and room is kept for both.
+    pub(super) fn holds_room_beside(&self, other: &Self) -> bool {
+        self.holds_room.0 && other.holds_room.0 && self.priority == other.priority
+    }
+}
+
 #[derive(Debug)]
 struct Waiting {
     uid: String,

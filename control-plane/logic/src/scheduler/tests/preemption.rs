@@ -358,3 +358,30 @@ fn the_search_goes_on_until_a_node_breaks_no_budget() {
     objects.extend([node("z", |_| {}), boxed(asking("z", "z", "4", 0))]);
     assert_eq!(schedule(&world(objects), &options()).preemptions[0].node, "z");
 }
+
+#[test]
+fn a_nominated_pod_takes_a_younger_ones_room_only_on_its_own_node() {
+    for (cpu, node_of_older, bound) in [("4", "a", "q"), ("2", "b", "p")] {
+        let mut ending = asking("ending", node_of_older, cpu, 0);
+        ending.metadata.as_mut().unwrap().deletion_timestamp = Some(at(0));
+        let mut objects = vec![node("b", |_| {}), boxed(ending)];
+        objects.extend((node_of_older == "a").then(|| node("a", |_| {})));
+        for (name, nominated) in [("p", node_of_older), ("q", "b")] {
+            let mut pod = asking(name, "", cpu, 10);
+            pod.status.as_mut().unwrap().nominated_node_name = nominated.into();
+            objects.push(boxed(pod));
+        }
+        let options = Options {
+            now: at(0),
+            ..options()
+        };
+        let decisions = schedule(&world(objects), &options);
+        let names: Vec<&str> = decisions
+            .bindings
+            .iter()
+            .map(|binding| binding.pod.name.as_str())
+            .collect();
+        assert_eq!(names, [bound]);
+        assert_eq!(decisions.unschedulable[0].nominated_node, node_of_older);
+    }
+}
