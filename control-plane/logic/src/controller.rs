@@ -280,7 +280,7 @@ pub enum Write {
     /// Replaces an object's status, unless it changed since its `resourceVersion`.
     UpdateStatus(Box<dyn Object>),
     /// Replaces only owner references and finalizers, unless the object changed since its `resourceVersion`. Works for
-    /// all kinds, even if the world has only an excerpt of the object.
+    /// all kinds, even if the world has only an excerpt of the object. It also sets labels, but removes none.
     UpdateOwnership(Box<dyn Object>),
     /// Sets the number of replicas of an object through its `scale` subresource, unless the object changed since it was
     /// read. Works for all kinds, even if the world has only an excerpt of the object.

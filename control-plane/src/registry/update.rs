@@ -102,7 +102,7 @@ impl Registry {
     }
 
     /// Replaces only the owner references and finalizers, if uid and version still match. Loops may have only an
-    /// excerpt of the object.
+    /// excerpt of the object. Its labels are set, and other labels stay.
     ///
     /// # Errors
     /// As [`update`](Self::update).
@@ -117,6 +117,8 @@ impl Registry {
             meta.resource_version.clone_from(&wanted.resource_version);
             meta.owner_references.clone_from(&wanted.owner_references);
             meta.finalizers.clone_from(&wanted.finalizers);
+            // The excerpt of a custom object has no labels.
+            meta.labels.extend(wanted.labels.clone());
             prepare_change_among(
                 permit,
                 &**current.object()?,

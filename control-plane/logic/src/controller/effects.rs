@@ -159,6 +159,8 @@ fn update_ownership(world: &World, wanted: &dyn Object) -> Result<Effect, Confli
     meta.resource_version.clone_from(&wanted.resource_version);
     meta.owner_references.clone_from(&wanted.owner_references);
     meta.finalizers.clone_from(&wanted.finalizers);
+    // The excerpt of a custom object has no labels.
+    meta.labels.extend(wanted.labels.clone());
     update(world, object, false)
 }
 

@@ -22,7 +22,7 @@ use super::{
     revisions::{Revisions, Versioned},
 };
 use crate::{
-    controller::{Action, Context, Controller, EventRecord, EventType, Outcome, Refusal},
+    controller::{Action, Context, Controller, EventRecord, EventType, Outcome, Refusal, within_size},
     facts::{owners, selectors},
     kind::metadata_of,
     object::ObjectKey,
@@ -104,6 +104,11 @@ impl Controller for StatefulSetController {
         let pods = ownership::claim_pods(world, set, set.selector(), |pod| is_member(set, pod), &mut outcome);
         if let Some(revisions) = Revisions::sync(world, set, &mut outcome) {
             Plan::new(world, set, revisions, &pods, context).run(&mut outcome);
+        }
+        // Labels wait for a pass without other writes, so that a refusal cancels none of those.
+        if outcome.writes.is_empty() {
+            let restored = pods.iter().filter_map(|pod| identity::restore_labels(set, pod));
+            outcome.writes.extend(within_size(restored));
         }
         outcome
     }

@@ -452,3 +452,15 @@ async fn what_was_stored_before_a_default_stays_changeable() {
     pod.spec.get_or_insert_default().scheduler_name = "another".to_owned();
     assert_eq!(reason(update(&harness, pod).await), Reason::Invalid);
 }
+
+#[tokio::test]
+async fn a_write_of_ownership_sets_labels_and_removes_none() {
+    let harness = Harness::new().await;
+    let mut pod: Pod = typed(&harness.create(mk_pod("web")).await.expect("created"));
+    for key in ["a", "b"] {
+        pod.metadata.as_mut().expect("present").labels = [(key.to_owned(), String::new())].into();
+        let changed = harness.registry.update_ownership(&system(), &pod).await;
+        pod = typed(&changed.expect("changed").stored);
+    }
+    assert_eq!(pod.metadata.expect("present").labels.len(), 2);
+}

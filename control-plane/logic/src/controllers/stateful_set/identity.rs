@@ -7,7 +7,9 @@ use trireme_proto::api::{
 
 use super::claims;
 use crate::{
+    controller::Write,
     controllers::{ownership, revisions::POD_REVISION},
+    facts::owners,
     kind::metadata_of,
 };
 
@@ -42,8 +44,7 @@ pub(super) fn new_pod(set: &StatefulSet, template: &PodTemplateSpec, revision: &
     let prefix = format!("{}-", metadata_of(set).name);
     let mut pod = ownership::pod_from_template(set, template, &prefix, name.clone());
     let labels = &mut pod.metadata.get_or_insert_default().labels;
-    labels.insert(POD_NAME.to_owned(), name.clone());
-    labels.insert(POD_INDEX.to_owned(), ordinal.to_string());
+    labels.extend(labels_of(&name, ordinal));
     labels.insert(POD_REVISION.to_owned(), revision.to_owned());
     let spec = pod.spec.get_or_insert_default();
     spec.hostname = name;
@@ -52,6 +53,26 @@ pub(super) fn new_pod(set: &StatefulSet, template: &PodTemplateSpec, revision: &
     }
     claims::mount(set, ordinal, &mut spec.volumes);
     pod
+}
+
+fn labels_of(name: &str, ordinal: i64) -> [(String, String); 2] {
+    [
+        (POD_NAME.to_owned(), name.to_owned()),
+        (POD_INDEX.to_owned(), ordinal.to_string()),
+    ]
+}
+
+/// Restores a pod's labels for name and index. As in Kubernetes, only a wrong name causes this.
+pub(super) fn restore_labels(set: &StatefulSet, pod: &Pod) -> Option<Write> {
+    let meta = metadata_of(pod);
+    let is_kept = owners::is_controlled_by(meta, owners::uid_of(set)) && !owners::is_terminating(pod);
+    if !is_kept || meta.labels.get(POD_NAME) == Some(&meta.name) {
+        return None;
+    }
+    let labels = labels_of(&meta.name, ordinal_in(set, &meta.name)?);
+    let mut pod = pod.clone();
+    pod.metadata.get_or_insert_default().labels.extend(labels);
+    Some(Write::UpdateOwnership(Box::new(pod)))
 }
 
 #[cfg(test)]

@@ -634,3 +634,19 @@ fn refused_pods_stop_neither_the_status_nor_deletes() {
     harness.pass_seconds(300);
     assert_eq!(names(&harness), ["web-7", "web-8"]);
 }
+
+#[test]
+fn a_pod_gets_its_labels_for_name_and_index_back() {
+    let mut harness = cluster(1, 2, |_| {});
+    let mut pod = harness.get::<Pod>("default", "web-1").clone();
+    let before = metadata_of(&pod).clone();
+    pod.metadata
+        .as_mut()
+        .unwrap()
+        .labels
+        .retain(|key, _| !key.contains("/pod-"));
+    harness.put(Box::new(pod));
+    harness.settle();
+    let after = metadata_of(harness.get::<Pod>("default", "web-1"));
+    assert_eq!((&after.uid, &after.labels), (&before.uid, &before.labels));
+}
