@@ -11,6 +11,8 @@ pub fn reference(spec: &PodSpec) -> Option<String> {
         ),
         ("imagePullSecrets", !spec.image_pull_secrets.is_empty()),
         ("resourceClaims", !spec.resource_claims.is_empty()),
+        // A bound member would draw the other pods of the group, and their Secrets, into the domain of its node (I6).
+        ("schedulingGroup", spec.scheduling_group.is_some()),
         ("ephemeralContainers", !spec.ephemeral_containers.is_empty()),
     ] {
         if is_set {
@@ -96,6 +98,10 @@ mod tests {
         let of_secret = json!([{"name": "A", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}}]);
         for (spec, expected) in [
             (json!({"serviceAccountName": "robot"}), "spec.serviceAccountName is set"),
+            (
+                json!({"schedulingGroup": {"podGroupName": "g"}}),
+                "spec.schedulingGroup is set",
+            ),
             (
                 json!({"imagePullSecrets": [{"name": "s"}]}),
                 "spec.imagePullSecrets is set",
