@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use percent_encoding::percent_decode_str;
+
 use crate::bootstrap_tokens::BootstrapToken;
 
 /// Text in place of a credential.
@@ -53,26 +55,11 @@ pub fn without_credentials(uri: &str) -> Cow<'_, str> {
     Cow::Owned(kept)
 }
 
-/// True if the parameter has a credential. A name with an invalid or double escape can be any.
+/// True if the parameter has a credential. A name can be any if it has an invalid or double escape, or is not visible ASCII.
 fn is_secret(name: &str) -> bool {
-    let name = unescaped(name).to_ascii_lowercase();
-    name.contains('%') || SECRET_NAMES.iter().any(|part| name.contains(part))
-}
-
-/// Decodes the escapes of visible ASCII characters, such as `%63`.
-fn unescaped(name: &str) -> String {
-    let mut parts = name.split('%');
-    let mut plain = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let byte = part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        let (first, rest) = match byte.filter(u8::is_ascii_graphic) {
-            Some(byte) => (char::from(byte), &part[2..]),
-            None => ('%', part),
-        };
-        plain.push(first);
-        plain.push_str(rest);
-    }
-    plain
+    let name = percent_decode_str(name).decode_utf8_lossy().to_ascii_lowercase();
+    name.contains(|character: char| character == '%' || !character.is_ascii_graphic())
+        || SECRET_NAMES.iter().any(|part| name.contains(part))
 }
 
 fn is_token(word: &str) -> bool {
@@ -102,6 +89,7 @@ mod tests {
             ("/x?acces%73_tok%65n=abc", "/x?acces%73_tok%65n=REMOVED"),
             ("/x/eyJhbGciOiJ9.e30.sig/login?next=/y", "/x/REMOVED/login?next=/y"),
             ("/x?tok%2565n=abc&a%=b", "/x?tok%2565n=REMOVED&a%=REMOVED"),
+            ("/x?to%00ken=a&%ff=b", "/x?to%00ken=REMOVED&%ff=REMOVED"),
             ("/x?id=eyJhbGciOiJ9.e30.sig", "/x?id=REMOVED"),
             ("/x/07401b.f395accd246ae52d", "/x/REMOVED"),
         ] {
