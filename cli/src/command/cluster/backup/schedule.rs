@@ -81,7 +81,7 @@ pub(super) async fn run(args: ScheduleArgs, session: &Session) -> Result<()> {
         keep_daily: args.keep_daily.unwrap_or(present.keep_daily),
         keep_weekly: args.keep_weekly.unwrap_or(present.keep_weekly),
         bucket: match &args.to {
-            Some(url) => Some(args.bucket.bucket(url)?),
+            Some(url) => Some(args.bucket.bucket(url, present.bucket.as_ref())?),
             None => present.bucket.clone().filter(|_| !args.local_only),
         },
     };

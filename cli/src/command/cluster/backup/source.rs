@@ -81,15 +81,23 @@ fn parse_time(text: &str) -> Result<Timestamp, String> {
 }
 
 impl BucketArgs {
-    pub(super) fn bucket(&self, url: &str) -> Result<BackupBucket> {
+    /// Returns the bucket of a URL. If it is the `present` one at the same service, flags that are left out keep their values.
+    pub(super) fn bucket(&self, url: &str, present: Option<&BackupBucket>) -> Result<BackupBucket> {
         let endpoint = self.s3_endpoint.clone().or_else(|| variable("AWS_ENDPOINT_URL"));
-        let region = self.s3_region.clone().or_else(|| variable("AWS_REGION"));
+        let kept = present.filter(|present| {
+            present.url.split('/').nth(2) == url.split('/').nth(2)
+                && endpoint.as_ref().is_none_or(|endpoint| *endpoint == present.endpoint)
+        });
+        let kept = kept.cloned().unwrap_or_else(|| BackupBucket {
+            region: variable("AWS_REGION").unwrap_or_else(|| "us-east-1".to_owned()),
+            ..BackupBucket::default()
+        });
         let ca_pem = self.s3_certificate_authority.as_deref().map(read_text).transpose()?;
         Ok(BackupBucket {
             url: url.to_owned(),
-            endpoint: endpoint.unwrap_or_default(),
-            region: region.unwrap_or_else(|| "us-east-1".to_owned()),
-            ca_pem: ca_pem.unwrap_or_default(),
+            endpoint: endpoint.unwrap_or(kept.endpoint),
+            region: self.s3_region.clone().unwrap_or(kept.region),
+            ca_pem: ca_pem.unwrap_or(kept.ca_pem),
         })
     }
 
@@ -98,7 +106,7 @@ impl BucketArgs {
             std::fs::metadata(location).with_context(|| format!("cannot read {}", location.display()))?;
             return Ok(BackupSource::Path(location.to_owned()));
         };
-        let bucket = Bucket::new(&self.bucket(url)?, credentials(), Environment::system());
+        let bucket = Bucket::new(&self.bucket(url, None)?, credentials(), Environment::system());
         Ok(BackupSource::Bucket(Box::new(bucket.map_err(failure)?)))
     }
 }
@@ -174,5 +182,21 @@ mod tests {
         ] {
             assert!(seconds(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn only_the_same_bucket_keeps_its_flags() {
+        let present = BackupBucket {
+            url: "s3://backups/shop".to_owned(),
+            endpoint: variable("AWS_ENDPOINT_URL").unwrap_or_else(|| "https://s3.example.com".to_owned()),
+            region: "north".to_owned(),
+            ca_pem: "authority".to_owned(),
+        };
+        let mut args = BucketArgs::default();
+        assert_eq!(args.bucket(&present.url, Some(&present)).unwrap(), present);
+        assert_eq!(args.bucket("s3://backups/b", Some(&present)).unwrap().region, "north");
+        assert_eq!(args.bucket("s3://other/shop", Some(&present)).unwrap().ca_pem, "");
+        args.s3_endpoint = Some("https://other.example.com".to_owned());
+        assert_eq!(args.bucket(&present.url, Some(&present)).unwrap().ca_pem, "");
     }
 }
