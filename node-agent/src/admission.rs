@@ -266,6 +266,7 @@ mod tests {
             features: crate::runtime::RuntimeFeatures::default(),
             user_ids: 0..0,
             unsafe_sysctls: Vec::new(),
+            seccomp_default: false,
         }
     }
 

@@ -101,6 +101,8 @@ pub struct AgentConfig {
     pub pod_processes_max: Option<u32>,
     /// Kernel settings that pods may change beside the safe ones. One that ends with `*` stands for all that begin so.
     pub unsafe_sysctls: Vec<String>,
+    /// Containers that name no seccomp profile get `RuntimeDefault` (KEP-2413).
+    pub seccomp_default: bool,
     /// Resources for the agent and the container runtime.
     pub kube_reserved: Reserved,
     /// Resources for the machine's other programs.
@@ -148,6 +150,7 @@ impl AgentConfig {
             pods_max: limits::PODS_MAX_DEFAULT,
             pod_processes_max: None,
             unsafe_sysctls: Vec::new(),
+            seccomp_default: false,
             kube_reserved: Reserved::default(),
             system_reserved: Reserved::default(),
             eviction_hard: EvictionThresholds::default(),

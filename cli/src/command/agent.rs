@@ -154,6 +154,9 @@ pub(crate) struct AgentArgs {
     /// Kernel settings that pods may change beside the safe ones, such as net.core.somaxconn,kernel.msg*
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     allowed_unsafe_sysctls: Vec<String>,
+    /// Give the runtime's default seccomp profile to containers that name none and are not privileged
+    #[arg(long)]
+    seccomp_default: bool,
     /// Resources for the agent and the container runtime, such as cpu=100m,memory=200Mi; pods do not get them (default,
     /// unless a reservation names memory: 400Mi plus 2% of the memory, at most 30%)
     #[arg(long, default_value = "", hide_default_value = true, value_name = "LIST")]
@@ -249,6 +252,7 @@ impl AgentArgs {
         config.pods_max = self.max_pods.unwrap_or(config.pods_max);
         config.pod_processes_max = self.pod_max_pids;
         config.unsafe_sysctls = self.allowed_unsafe_sysctls;
+        config.seccomp_default = self.seccomp_default;
         config.kube_reserved = self.kube_reserved;
         config.system_reserved = self.system_reserved;
         config.shutdown_grace = ShutdownGrace {

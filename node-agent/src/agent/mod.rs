@@ -254,6 +254,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
         features: runtime.features().await?,
         user_ids: user_ids(),
         unsafe_sysctls: config.unsafe_sysctls.clone(),
+        seccomp_default: config.seccomp_default,
     };
     let groups = match config.runtime {
         RuntimeChoice::Process => None,

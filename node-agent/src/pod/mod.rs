@@ -123,6 +123,8 @@ pub(crate) struct NodeFacts {
     pub(crate) user_ids: Range<u32>,
     /// Kernel settings that pods may change beside the safe ones.
     pub(crate) unsafe_sysctls: Vec<String>,
+    /// Containers that name no seccomp profile get `RuntimeDefault` (KEP-2413).
+    pub(crate) seccomp_default: bool,
 }
 
 impl NodeFacts {

@@ -546,6 +546,7 @@ fn security(input: &Input<'_>, pod: &Pod, container: &Container) -> Result<Secur
             let wanted = (profile.r#type.as_str(), profile.localhost_profile.as_deref());
             with_path(security_profile("seccompProfile", wanted, isolates)?)?
         }
+        None if !privileged && input.node.seccomp_default => SecurityProfile::RuntimeDefault,
         _ => SecurityProfile::Unconfined,
     };
     let app_armor = own.app_armor_profile.or(of_pod.app_armor_profile);

@@ -90,6 +90,7 @@ impl World {
             features: RuntimeFeatures::default(),
             user_ids: 0..0,
             unsafe_sysctls: Vec::new(),
+            seccomp_default: false,
         };
         Self {
             pod: Some(pod),
@@ -1673,6 +1674,26 @@ fn mounts_are_read_only_all_the_way_down_if_the_runtime_can() {
             }
             other => panic!("{other:?}"),
         }
+    }
+}
+
+#[test]
+fn the_default_seccomp_profile_applies_where_a_container_names_none() {
+    let unconfined = serde_json::json!({"seccompProfile": {"type": "Unconfined"}});
+    for (context, expected) in [
+        (serde_json::json!({}), SecurityProfile::RuntimeDefault),
+        (serde_json::json!({"privileged": true}), SecurityProfile::Unconfined),
+        (unconfined, SecurityProfile::Unconfined),
+    ] {
+        let mut container = mk_container("a");
+        container.security_context = Some(trireme_proto::json::decode_value(&context).unwrap().value);
+        let mut world = World::new(mk_pod("Always", vec![container]));
+        world.node.seccomp_default = true;
+        while world.step() != "image IfNotPresent" {}
+        let Some(Operation::RunContainer { container, .. }) = world.plan().operation else {
+            panic!("the container does not start with {context}");
+        };
+        assert_eq!(container.security.seccomp, expected, "{context}");
     }
 }
 

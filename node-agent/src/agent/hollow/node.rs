@@ -62,6 +62,7 @@ impl HollowNode {
             features: RuntimeFeatures::default(),
             user_ids: 0..0,
             unsafe_sysctls: Vec::new(),
+            seccomp_default: false,
         };
         Self {
             cluster,

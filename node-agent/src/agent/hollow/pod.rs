@@ -219,6 +219,7 @@ mod tests {
             features: RuntimeFeatures::default(),
             user_ids: 0..0,
             unsafe_sysctls: Vec::new(),
+            seccomp_default: false,
         };
         let is_news = hollow.advance(pod, &References::default(), &node, Now::read());
         let (status, gone) = hollow.report().filter(|_| is_news)?;

@@ -60,6 +60,7 @@ fn bench(post_start: Option<LifecycleHandler>, pre_stop: Option<LifecycleHandler
         features: crate::runtime::RuntimeFeatures::default(),
         user_ids: 0..0,
         unsafe_sysctls: Vec::new(),
+        seccomp_default: false,
     };
     let plugins = crate::plugins::Plugins::open(&layout);
     let runtime = Arc::new(FakeRuntime::with_images(&["shop/web:1"]));
