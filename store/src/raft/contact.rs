@@ -8,6 +8,7 @@
 //! continue among themselves. So each server also asks the other addresses whether it is still a member. If not, it
 //! goes into quarantine.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -32,33 +33,43 @@ pub const CLUSTER_REPLACED: &str =
 
 /// Runs until `stop`, or until this server is quarantined.
 pub(crate) async fn run(node: Arc<Node>, stop: CancellationToken) {
-    let grace = Duration::from_millis(node.config.timings.election_timeout_max_ms) * limits::CONTACT_ELECTIONS;
-    let mut asked_at: Option<Instant> = None;
-    loop {
-        let round = async {
-            let freshness = probe(&node, grace).await;
-            let is_current = freshness.is_some();
-            node.contact
-                .send_if_modified(|before| std::mem::replace(before, freshness).is_some() != is_current);
-            if !is_current || asked_at.is_none_or(|at| at.elapsed() >= limits::BELONGING_PERIOD) {
-                asked_at = Some(Instant::now());
-                leave_if_told(&node).await;
-            }
-            let pause = if is_current {
-                limits::CONTACT_PERIOD
-            } else {
-                limits::LEADER_RETRY_PAUSE
-            };
-            tokio::time::sleep(pause).await;
-        };
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => break,
-            _ = node.gate.closed() => break,
-            () = round => {}
-        }
+    // The loops are separate, because a server that does not respond would delay the probes beyond their grace.
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => {}
+        _ = node.gate.closed() => {}
+        never = keep_probing(&node) => match never {},
+        never = keep_asking(&node) => match never {},
     }
     node.contact.send_replace(None);
+}
+
+async fn keep_probing(node: &Node) -> Infallible {
+    let grace = Duration::from_millis(node.config.timings.election_timeout_max_ms) * limits::CONTACT_ELECTIONS;
+    loop {
+        // The grace counts from the start of a probe, so the period does, too.
+        let next_at = Instant::now() + limits::CONTACT_PERIOD.min(grace / 2);
+        let freshness = probe(node, grace).await;
+        let is_current = freshness.is_some();
+        node.contact
+            .send_if_modified(|before| std::mem::replace(before, freshness).is_some() != is_current);
+        if is_current {
+            tokio::time::sleep_until(next_at).await;
+        } else {
+            tokio::time::sleep(limits::LEADER_RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// Asks whether this server is still a member, and more often while it has no contact.
+async fn keep_asking(node: &Node) -> Infallible {
+    let mut contact = node.contact.subscribe();
+    loop {
+        tokio::time::sleep(limits::CONTACT_PERIOD).await;
+        leave_if_told(node).await;
+        let rest = limits::BELONGING_PERIOD.saturating_sub(limits::CONTACT_PERIOD);
+        let _ = tokio::time::timeout(rest, contact.wait_for(Option::is_none)).await;
+    }
 }
 
 /// Waits until this replica has applied everything acknowledged before now. Gives up with `None` once the last success is too old.
