@@ -165,7 +165,8 @@ async fn a_server_with_an_older_copy_of_its_data_is_quarantined() {
     std::fs::remove_dir_all(&directory).unwrap();
     std::fs::rename(&copy, &directory).unwrap();
     // The leader repeats its commit position once. With debug assertions, openraft panics if that finds the loss first.
-    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    let is_alone = |cluster: &Cluster| !cluster.store(leader).is_current();
+    cluster.wait("the leader misses its majority", is_alone).await;
     cluster.restart(victim).await;
     let is_quarantined = |cluster: &Cluster| cluster.store(victim).quarantined().is_some();
     cluster.wait("the loss is found", is_quarantined).await;
