@@ -249,6 +249,11 @@ impl Authorizer {
         let _ = tokio::time::timeout(PERMISSIONS_WAIT, reached).await;
     }
 
+    /// Returns the revision of the roles and bindings.
+    pub(super) fn revision(&self) -> Revision {
+        *self.revision.borrow()
+    }
+
     /// Returns a receiver that is notified of changes of roles, of bindings and of the owners of nodes.
     pub(super) fn changes(&self) -> watch::Receiver<PermissionChanges> {
         self.changes.subscribe()

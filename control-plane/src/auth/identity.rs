@@ -7,7 +7,7 @@ use trireme_logic::{
     rbac::{Access, TooCostly},
 };
 use trireme_proto::api::authentication::v1::UserInfo;
-use trireme_store::flow_control::Flow;
+use trireme_store::{flow_control::Flow, kv::Revision};
 
 use super::{
     Authorizer, Credentials, NodeName, Peer, RequestNotes,
@@ -42,6 +42,16 @@ pub enum Role {
     System,
 }
 
+impl Role {
+    /// Returns true if a write to the store can take the caller's access away.
+    pub(crate) fn is_revocable(self) -> bool {
+        match self {
+            Self::Admin | Self::Server | Self::System => false,
+            Self::Node | Self::User | Self::Anonymous => true,
+        }
+    }
+}
+
 /// An authenticated caller, with the means to ask for its permissions.
 #[derive(Debug, Clone)]
 pub struct Identity {
@@ -53,6 +63,7 @@ pub struct Identity {
     installation: Option<String>,
     flow: Flow,
     permissions: Permissions,
+    identified_at: Revision,
     credentials: Credentials,
     /// Set if an impersonator may use only some of the user's permissions.
     constraint: Option<Arc<Constraint>>,
@@ -92,6 +103,7 @@ impl Identity {
             installation: None,
             flow,
             permissions: Permissions::default(),
+            identified_at: 0,
             credentials: Credentials::default(),
             constraint: None,
             notes: None,
@@ -137,8 +149,14 @@ impl Identity {
     /// Returns the same caller, whose permissions `authorizer` knows.
     #[must_use]
     pub(crate) fn authorized_by(mut self, authorizer: Arc<Authorizer>) -> Self {
+        self.identified_at = authorizer.revision();
         self.permissions = Permissions(Some(authorizer));
         self
+    }
+
+    /// Returns the revision that this server knew before it checked the caller's credentials.
+    pub(crate) fn identified_at(&self) -> Revision {
+        self.identified_at
     }
 
     /// Returns another user on the same connection. It never has the role of an administrator, a server or a node: these need
@@ -147,6 +165,7 @@ impl Identity {
     pub(crate) fn acting_as(&self, user: UserInfo) -> Self {
         Self {
             permissions: self.permissions.clone(),
+            identified_at: self.identified_at,
             credentials: self.credentials.clone(),
             notes: self.notes.clone(),
             ..Self::new(Role::User, &user.username.clone(), user, self.flow)

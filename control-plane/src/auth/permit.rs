@@ -167,8 +167,13 @@ impl Permit {
 
     /// Checks the caller's credentials and permission again, with the state of `revision`.
     pub(crate) async fn confirm_at(&self, revision: Revision) -> Result<(), ApiError> {
+        self.identity.authorizer().reach(revision).await;
+        self.confirm()
+    }
+
+    /// Checks the caller's credentials and permission again, with the present state.
+    pub(crate) fn confirm(&self) -> Result<(), ApiError> {
         let identity = &self.identity;
-        identity.authorizer().reach(revision).await;
         identity.credentials().require_valid()?;
         match &self.scope {
             Scope::Request(info) => confirm(identity, info, &self.selected),

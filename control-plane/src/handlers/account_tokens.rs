@@ -297,7 +297,6 @@ impl AccountTokens {
             audiences,
             issuer: &issuer,
         };
-        self.catch_up_if_outdated().await?;
         if let Ok(account) = self.world.read(|world| request.account(world)) {
             return Ok(account);
         }
@@ -492,7 +491,7 @@ impl AccountTokens {
 
     /// Waits until this server knows the revocations that it has missed without contact.
     pub(crate) async fn catch_up_if_outdated(&self) -> Result<(), ApiError> {
-        self.contact.catch_up().await.map(drop)
+        self.contact.catch_up().await
     }
 }
 

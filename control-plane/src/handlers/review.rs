@@ -39,10 +39,10 @@ pub(crate) async fn answer(
     tokens: &AccountTokens,
     now: Time,
 ) -> Result<Box<dyn Object>, ApiError> {
-    identity.credentials().confirm_if_old()?;
     let mut review = prepared(identity, namespace, review)?;
     // Other servers let their callers in by this answer.
     tokens.catch_up_if_outdated().await?;
+    identity.credentials().confirm_if_old()?;
     if let Some(review) = review.downcast_mut::<TokenReview>() {
         tokens.review(review).await?;
     } else {

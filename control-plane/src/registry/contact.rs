@@ -12,11 +12,7 @@ use tokio::sync::watch;
 use trireme_store::kv::{Freshness, Kv, Revision};
 
 use super::{ReadFrom, latest_revision, world_cache::WorldCache};
-use crate::{
-    auth::{Permit, Role},
-    pki::TokenKeys,
-    status::ApiError,
-};
+use crate::{auth::Permit, pki::TokenKeys, status::ApiError};
 
 /// Contact of this server's replica with the leader.
 pub(crate) struct Contact {
@@ -59,23 +55,23 @@ impl Contact {
         if is_current { Ok(()) } else { Err(outdated()) }
     }
 
-    /// Waits until this server knows the revocations that it has missed without contact, and returns their revision.
+    /// Waits until this server knows the revocations that it has missed without contact.
     ///
-    /// A current server returns `None` at once. An outdated one waits for a leader like a write.
-    pub(crate) async fn catch_up(&self) -> Result<Option<Revision>, ApiError> {
+    /// A current server returns at once. An outdated one waits for a leader like a write.
+    pub(crate) async fn catch_up(&self) -> Result<(), ApiError> {
         let Some(freshness) = &self.freshness else {
-            return Ok(None);
+            return Ok(());
         };
         let since = freshness.borrow().and_then(Freshness::since);
         if since.is_some_and(|since| since <= self.caught_up.load(Ordering::Acquire)) {
-            return Ok(None);
+            return Ok(());
         }
         // The box keeps this rare step out of the future of each request.
-        Box::pin(self.reach(since)).await.map(Some)
+        Box::pin(self.reach(since)).await
     }
 
     /// Waits until the caches show a revision; `None` for the latest one.
-    async fn reach(&self, revision: Option<Revision>) -> Result<Revision, ApiError> {
+    async fn reach(&self, revision: Option<Revision>) -> Result<(), ApiError> {
         let revision = match revision {
             Some(revision) => revision,
             None => latest_revision(&*self.kv).await?,
@@ -86,20 +82,33 @@ impl Contact {
             keys.reach(revision).await?;
         }
         self.caught_up.fetch_max(revision, Ordering::Release);
-        Ok(revision)
+        Ok(())
     }
 
-    /// Checks a permit again if an outdated replica has granted it. A write can still reach the leader from such a server, which
-    /// may have missed a revocation.
+    /// Checks a permit again if this server has missed changes since it identified the caller. One of them can be a revocation.
+    ///
+    /// Call it after a wait for the caller, before a write, and after a read.
     pub(crate) async fn confirm(&self, permit: &Permit) -> Result<(), ApiError> {
-        let is_revocable = match permit.identity().role() {
-            Role::Admin | Role::Server | Role::System => false,
-            Role::Node | Role::User | Role::Anonymous => true,
-        };
-        if is_revocable && let Some(revision) = self.catch_up().await? {
-            Box::pin(permit.confirm_at(revision)).await?;
+        let identity = permit.identity();
+        if !identity.role().is_revocable() {
+            return Ok(());
+        }
+        self.catch_up().await?;
+        if identity.identified_at() < self.caught_up.load(Ordering::Acquire) {
+            permit.confirm()?;
         }
         Ok(())
+    }
+
+    /// Fails if the replica has been outdated at any time after `revision`. Unlike [`lost`](Self::lost), it notices a pause at once.
+    pub(super) fn check_current_since(&self, revision: Revision) -> Result<(), ApiError> {
+        let Some(freshness) = &self.freshness else {
+            return Ok(());
+        };
+        match freshness.borrow().and_then(Freshness::since) {
+            Some(since) if since <= revision => Ok(()),
+            _ => Err(outdated()),
+        }
     }
 
     /// Returns when the replica is no longer updated.

@@ -38,6 +38,8 @@ pub struct ListEnd {
 /// A list that is read slice by slice. All slices have the same revision.
 pub struct ObjectList {
     registry: Arc<Registry>,
+    /// The caller's permit, until the first slice has fixed the revision.
+    unconfirmed: Option<Permit>,
     admission: ListAdmission,
     progress: Progress,
     selection: Selection,
@@ -132,6 +134,7 @@ impl Registry {
         };
         Ok(ObjectList {
             registry: Arc::clone(self),
+            unconfirmed: Some(permit.clone()),
             admission: self.list_admission(permit, request.limit),
             progress,
             selection: request.selection.clone(),
@@ -210,6 +213,10 @@ impl ObjectList {
                 result.map_err(|error| self.offer_rest(error))?
             }
         };
+        if let Some(permit) = &self.unconfirmed {
+            self.registry.contact.confirm(permit).await?;
+            self.unconfirmed = None;
+        }
         let items = self.progress.take_items();
         self.newest_bytes = self.progress.take_bytes();
         self.held_bytes += self.newest_bytes;
@@ -284,6 +291,7 @@ impl ObjectList {
     /// Returns a second reader for the remaining objects.
     pub(crate) fn rest_again(&self, permit: &Permit) -> Self {
         Self {
+            unconfirmed: self.unconfirmed.clone(),
             only_namespace: self.only_namespace.clone(),
             registry: Arc::clone(&self.registry),
             admission: self.registry.list_admission(permit, 0),

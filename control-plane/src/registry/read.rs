@@ -165,6 +165,7 @@ impl Registry {
             self.await_revision(&waits, revision).await?;
         }
         let found = self.read_one(ops, key, from.consistency()).await?;
+        self.contact.confirm(permit).await?;
         let found = found.ok_or_else(|| ApiError::not_found(ops.info(), &key.name))?;
         self.convert(ops, &[&found]).await?;
         Ok(found)

@@ -15,6 +15,7 @@ use trireme_store::kv::{self, KeyRange, KvError, Revision, Watcher};
 
 use super::{
     Registry, Selection,
+    contact::Contact,
     conversion::has_converter,
     list_admission::ListAdmission,
     object_range,
@@ -91,6 +92,8 @@ pub struct ObjectWatch {
     contact_lost: BoxFuture<'static, ApiError>,
     /// Completes when the caller may no longer watch these objects.
     permission_lost: BoxFuture<'static, ApiError>,
+    /// Revision at which a revocable permission was confirmed. Missed changes would reach the watch before their revocation does.
+    confirmed_at: Option<(Arc<Contact>, Revision)>,
 }
 
 impl Registry {
@@ -133,7 +136,11 @@ impl Registry {
             None => self.kv.watch(watch).await,
         };
         let watcher = watcher.map_err(too_old)?;
+        let is_revocable = permit.identity().role().is_revocable();
+        let confirmed_at = is_revocable.then(|| (self.contact.clone(), self.applied_revision()));
+        self.contact.confirm(permit).await?;
         Ok(ObjectWatch {
+            confirmed_at,
             present,
             converter: has_converter(ops.info()).then(|| Arc::clone(self)),
             unconverted: VecDeque::new(),
@@ -248,6 +255,9 @@ impl ObjectWatch {
                 }
                 error = &mut self.contact_lost => return Err(error),
             };
+            if let Some((contact, revision)) = &self.confirmed_at {
+                contact.check_current_since(*revision)?;
+            }
             for event in &batch.events {
                 let Some(shared) = self.shared_events.share(self.ops, event) else {
                     continue;

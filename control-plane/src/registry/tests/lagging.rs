@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use tokio::sync::watch;
-use trireme_proto::api::core::v1::Namespace;
+use trireme_proto::api::{authentication::v1::UserInfo, core::v1::Namespace};
 use trireme_store::kv::{
     Consistency, Freshness, HashKv, KvError, Leadership, RangeRequest, RangeResponse, Revision, Txn, TxnResponse,
     WatchBatch, WatchRequest, Watcher,
@@ -394,4 +394,92 @@ async fn a_write_on_a_returning_server_waits_for_the_keys_of_tokens() {
         let refused = pair.behind.contact().confirm(&permit).await;
         assert_eq!(refused.expect_err("refused").reason(), Reason::Unauthorized);
     }
+}
+
+/// Returns a user's permit for the ConfigMaps of `default`.
+fn user_permit(verb: Verb, name: &str, credentials: Credentials) -> RequestPermit {
+    let user = UserInfo {
+        username: "ann".to_owned(),
+        groups: vec!["system:masters".to_owned()],
+        ..UserInfo::default()
+    };
+    let permit = RequestPermit::authorize(&RawRequest {
+        identity: &node_permit("n1").identity().acting_as(user).proven_by(credentials),
+        verb,
+        resource: &ResourceRef {
+            resource: "configmaps".to_owned(),
+            namespace: "default".to_owned(),
+            name: name.to_owned(),
+            ..ResourceRef::default()
+        },
+        field_selector: "",
+    });
+    permit.expect("just checked")
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_from_before_a_pause_get_no_later_objects() {
+    for has_paused in [false, true] {
+        let pair = Pair::new().await;
+        let (registry, ops, namespace) = (&pair.behind, ops_of("", "configmaps"), "default".to_owned());
+        let revoked = || Credentials::default().provided_that(|| false);
+        let (get, list) = (
+            user_permit(Verb::Get, "later", revoked()),
+            user_permit(Verb::List, "", revoked()),
+        );
+        pair.current.create(mk_config_map("later")).await.expect("created");
+        if has_paused {
+            pair.lag
+                .contact
+                .send_replace(Some(current_since(pair.current.revision())));
+            // Another request is the first to notice.
+            registry.contact().catch_up().await.expect("caught up");
+        }
+        let got = registry.get(&get, ops, &in_default("later"), ReadFrom::Latest).await;
+        let listed = registry
+            .list(
+                &list,
+                ops,
+                &ListRequest {
+                    namespace,
+                    ..everything()
+                },
+            )
+            .await;
+        for refusal in [got.err(), listed.err()] {
+            assert_eq!(
+                refusal.map(|error| error.reason()),
+                has_paused.then_some(Reason::Unauthorized)
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_watch_of_a_user_ends_before_it_gets_missed_changes() {
+    let pair = Pair::new().await;
+    let request = crate::registry::WatchRequest {
+        namespace: "default".to_owned(),
+        name: String::new(),
+        selection: Selection::everything(),
+        start: pair.current.revision(),
+        bookmarks: false,
+    };
+    let permit = user_permit(Verb::Watch, "", Credentials::default());
+    let mut watch = pair
+        .behind
+        .watch(&permit, ops_of("", "configmaps"), request)
+        .await
+        .expect("started");
+    pair.current.create(mk_config_map("seen")).await.expect("created");
+    watch.next().await.expect("an event");
+
+    pair.current.create(mk_config_map("missed")).await.expect("created");
+    pair.lag
+        .contact
+        .send_replace(Some(current_since(pair.current.revision())));
+    assert_eq!(
+        watch.next().await.expect_err("ended").reason(),
+        Reason::ServiceUnavailable
+    );
 }

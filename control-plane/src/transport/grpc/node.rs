@@ -296,6 +296,7 @@ impl NodeAgent for NodeAgentService {
         request: Request<CreatePodTokenRequest>,
     ) -> Result<Response<CreatePodTokenResponse>, Status> {
         let permit = node_permit(&request)?;
+        self.tokens.catch_up_if_outdated().await?;
         self.require_agent(&permit).await?;
         let wanted = request.into_inner();
         let pod = ObjectKey::new(wanted.namespace.as_str(), wanted.pod.as_str());

@@ -112,7 +112,10 @@ impl ResourcesService {
             resource,
             field_selector,
         };
-        RequestPermit::authorize_at(&raw, self.registry.revision_for(identity, resource).await).await
+        let permit = RequestPermit::authorize_at(&raw, self.registry.revision_for(identity, resource).await).await?;
+        // The caller may have withheld the message.
+        self.registry.contact().confirm(&permit).await?;
+        Ok(permit)
     }
 
     /// Authorizes a request that changes an object, and sets its field manager.

@@ -308,6 +308,7 @@ impl RestService {
 async fn read_permitted(registry: &Registry, permit: &RequestPermit, body: &mut Body) -> Result<Bytes, ApiError> {
     let start = Instant::now();
     let bytes = body::read(body).await?;
+    registry.contact().confirm(permit).await?;
     if start.elapsed() >= SLOW_BODY {
         Box::pin(permit.confirm_at(registry.applied_revision())).await?;
     }

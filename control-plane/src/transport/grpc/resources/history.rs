@@ -25,6 +25,7 @@ pub(super) async fn read(
     let page = registry
         .history(permit, info.ops(), info.key(), request.revision)
         .await?;
+    registry.contact().confirm(permit).await?;
     let response = large_objects::encode(Effort::of(permit), page.bytes, move || encode(&page, &format)).await?;
     let room = registry.room(permit, response.encoded_len())?;
     Ok(with_room(response, room))

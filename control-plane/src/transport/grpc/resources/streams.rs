@@ -41,6 +41,7 @@ pub(super) async fn open(
         Action::Port(_) => Subresource::PortForward,
         Action::Image(action) => {
             let permit = permit_for_images(&identity, &action)?;
+            registry.contact().confirm(&permit).await?;
             if permit.request().subresource() == Subresource::Proxy {
                 review_proxy(registry, &permit, "/images").await?;
             }
