@@ -329,7 +329,10 @@ impl AccountTokens {
             let pod_key = ObjectKey::new(key.namespace.as_str(), pod.name.as_str());
             self.account_of_pod(node, (&pod_key, &pod.uid), &spec.audiences).await?;
         }
-        self.create(key, request).await
+        let created = self.create(key, request).await?;
+        // The key that has signed it can have replaced that of the caller's token just now.
+        permit.confirm()?;
+        Ok(created)
     }
 
     /// Returns the user that a token identifies to the API server, and how long it does so.

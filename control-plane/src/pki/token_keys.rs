@@ -140,6 +140,15 @@ pub struct TokenKeys {
     _stop: DropGuard,
 }
 
+/// Treatment of the stored keys when a new one is added.
+#[derive(Clone, Copy)]
+enum OlderKeys {
+    Keep,
+    /// The new key is stored only if there is no other.
+    Prefer,
+    Revoke,
+}
+
 impl TokenKeys {
     /// Starts to follow the keys in the store, until the returned value is dropped.
     #[must_use]
@@ -294,11 +303,11 @@ impl TokenKeys {
         if self.current().keys.is_empty() {
             let now = self.environment.timestamp().as_second();
             // If another server was faster, its key is read instead.
-            self.store(now, true).await?;
+            self.store(now, OlderKeys::Prefer).await?;
             self.read(Consistency::Linearizable).await?;
             if self.current().keys.is_empty() {
                 // All stored keys are damaged, or a backup was restored under another authority.
-                self.store(now, false).await?;
+                self.store(now, OlderKeys::Keep).await?;
                 self.read(Consistency::Linearizable).await?;
             }
         }
@@ -312,57 +321,55 @@ impl TokenKeys {
         let now = self.environment.timestamp().as_second();
         let lead = i64::try_from(TOKEN_KEY_LEAD.as_secs()).unwrap_or_default();
         let signs_from = if revoke_older { now } else { now.saturating_add(lead) };
-        let id = self.store(signs_from, false).await?;
         // The token in a Secret never expires, so no key does.
-        if revoke_older {
-            self.remove_all_but(&id).await?;
-        }
+        let older = if revoke_older {
+            OlderKeys::Revoke
+        } else {
+            OlderKeys::Keep
+        };
+        let id = self.store(signs_from, older).await?;
         self.read(Consistency::Linearizable).await?;
         Ok(id)
     }
 
-    async fn remove_all_but(&self, id: &str) -> Result<(), TokenKeyError> {
-        let mut pages = RangePages::new(
-            &*self.kv,
-            KeyRange::prefix(TOKEN_KEYS_PREFIX),
-            Consistency::Linearizable,
-        );
-        let mut removed = Vec::new();
-        while let Some(page) = pages.next().await? {
-            let is_kept = |key: &[u8]| key.strip_prefix(TOKEN_KEYS_PREFIX.as_bytes()) == Some(id.as_bytes());
-            removed.extend(page.into_iter().map(|kv| kv.key).filter(|key| !is_kept(key)));
-        }
-        for key in removed {
-            let range = KeyRange::key(key);
-            let txn = Txn {
-                compares: Vec::new(),
-                success: vec![Op::Delete { range, prev_kv: false }],
-                failure: Vec::new(),
-            };
-            self.kv.txn(txn, None).await?;
-        }
-        Ok(())
-    }
-
-    /// Stores a new key. With `only_first`, does nothing if there is a key.
-    async fn store(&self, signs_from: i64, only_first: bool) -> Result<String, TokenKeyError> {
+    /// Stores a new key in one transaction. If a revoked key were valid beside it, its tokens could ask for new ones.
+    async fn store(&self, signs_from: i64, older: OlderKeys) -> Result<String, TokenKeyError> {
         let active = self.secrets.active().await?;
         let failed = |_| TokenKeyError::Crypto("a key cannot be made");
         let random = SystemRandom::new();
         let document = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random).map_err(failed)?;
         let id = key_id(&key_pair(document.as_ref())?);
         let stored = self.sealed(&active, &id, document.as_ref().to_vec(), signs_from)?;
-        let none_exists = Compare {
-            range: KeyRange::prefix(TOKEN_KEYS_PREFIX),
-            result: CompareResult::Equal,
-            target: CompareTarget::ModRevision(0),
-        };
-        let key = Bytes::from(format!("{TOKEN_KEYS_PREFIX}{id}"));
-        let txn = Txn {
-            compares: if only_first { vec![none_exists] } else { Vec::new() },
-            success: vec![Op::put(key, Bytes::from(stored.encode_to_vec()))],
+        let (all, key) = (
+            KeyRange::prefix(TOKEN_KEYS_PREFIX),
+            Bytes::from(format!("{TOKEN_KEYS_PREFIX}{id}")),
+        );
+        let mut txn = Txn {
+            compares: Vec::new(),
+            success: vec![Op::put(key.clone(), Bytes::from(stored.encode_to_vec()))],
             failure: Vec::new(),
         };
+        match older {
+            OlderKeys::Keep => {}
+            OlderKeys::Prefer => txn.compares.push(Compare {
+                range: all,
+                result: CompareResult::Equal,
+                target: CompareTarget::ModRevision(0),
+            }),
+            OlderKeys::Revoke => {
+                // A transaction must not delete a key that it writes.
+                let after = KeyRange {
+                    start: KeyRange::prefix_end(&key),
+                    end: all.end,
+                };
+                let before = KeyRange {
+                    start: all.start,
+                    end: Some(key),
+                };
+                txn.success
+                    .extend([before, after].map(|range| Op::Delete { range, prev_kv: false }));
+            }
+        }
         self.kv.txn(txn, None).await?;
         Ok(id)
     }
@@ -602,7 +609,10 @@ mod tests {
             one.verify(&token).await.is_ok(),
             "the keys do not need the old secret any more"
         );
+        let before = kv.applied_revision();
         let third = one.rotate(true).await.expect("rotated");
+        assert_eq!(kv.applied_revision(), before + 1, "no state has old and new keys");
+        assert_eq!(one.public_keys()["keys"].as_array().map(Vec::len), Some(1));
         let newest = one.sign(&claims("3")).await.expect("a token");
         assert_eq!(header_of(&newest).expect("a header").kid, third);
         assert_eq!(one.verify(&token).await.expect_err("revoked"), InvalidToken::UnknownKey);

@@ -174,17 +174,41 @@ async fn a_watch_as_another_user_ends_with_the_permission_to_impersonate() {
     assert!(ended.is_ok(), "the watch goes on");
 }
 
+/// Revokes all keys of tokens, and waits until the caller is refused.
+async fn revoke_key_of(server: &TestServer, caller: &Caller) {
+    let (mut cluster, _) = server.admin().cluster().await.expect("connected");
+    let request = RotateTokenKeyRequest { revoke_older: true };
+    cluster.rotate_token_key(request).await.expect("rotated");
+    let refused = async { while caller.ask(server, &format!("GET {POD}"), &json!({})).await.0 != 401 {} };
+    timeout(PATIENCE, refused).await.expect("the key is revoked");
+}
+
+#[tokio::test]
+async fn a_token_of_a_revoked_key_gets_none_of_the_new_key() {
+    let server = cluster().await;
+    let binding = json!({"metadata": {"name": "thief"}, "roleRef": {"kind": "ClusterRole", "name": "edit"},
+        "subjects": [{"kind": "ServiceAccount", "name": "robot"}]});
+    as_admin(&server, &format!("POST {BINDINGS}"), &binding).await;
+    let token = token_of(&server, "shop", "robot", json!({})).await;
+    let mut stream = connect(&server, None).await;
+    let head = format!(
+        "POST /api/v1/namespaces/shop/serviceaccounts/robot/token HTTP/1.1\r\nhost: localhost\r\nexpect: 100-continue\r\n\
+         authorization: Bearer {token}\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\r\n"
+    );
+    stream.write_all(head.as_bytes()).await.expect("sent");
+    expect_head(&mut stream, "the head", 100).await;
+    revoke_key_of(&server, &Caller::with_token(&token)).await;
+    stream.write_all(b"{}").await.expect("sent");
+    expect_head(&mut stream, "the body", 401).await;
+}
+
 #[tokio::test]
 async fn a_watch_ends_with_the_key_of_its_token() {
     let server = cluster().await;
     let robot = Caller::with_token(&token_of(&server, "shop", "robot", json!({})).await);
     let watch = robot.send(&server, WATCH, &json!({})).await;
     assert_eq!(watch.status(), 200);
-    let (mut cluster, _) = server.admin().cluster().await.expect("connected");
-    let request = RotateTokenKeyRequest { revoke_older: true };
-    cluster.rotate_token_key(request).await.expect("rotated");
-    let refused = async { while robot.ask(&server, WATCH, &json!({})).await.0 != 401 {} };
-    timeout(PATIENCE, refused).await.expect("the key is revoked");
+    revoke_key_of(&server, &robot).await;
     // Each change of a binding brings the next check of tokens forward.
     unbind_ann(&server).await;
     let ended = timeout(PATIENCE, watch.into_body().collect()).await;
