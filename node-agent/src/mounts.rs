@@ -30,16 +30,28 @@ pub(crate) fn unmount_except(directory: &Path, kept: &[&Path]) -> io::Result<()>
     let is_wanted = |path: &PathBuf| {
         path.starts_with(&directory) && *path != directory && !kept.iter().any(|kept| path.starts_with(kept))
     };
-    let table = std::fs::read(MOUNTINFO)?;
-    for path in shared_with_host(&table, &directory).into_iter().filter(is_wanted) {
-        // This fails for a mount that another one covers.
-        let _ = make_private(&path);
+    let mut table = std::fs::read(MOUNTINFO)?;
+    // Only the top of a stack of mounts can be made private, so each pass removes one layer.
+    loop {
+        let shared: BTreeSet<PathBuf> = shared_with_host(&table, &directory)
+            .into_iter()
+            .filter(is_wanted)
+            .collect();
+        let (mut has_detached, mut parent) = (false, None);
+        for path in &shared {
+            if parent.is_none_or(|parent| !path.starts_with(parent)) {
+                has_detached |= make_private(path).is_ok() && detach(path).is_ok();
+                parent = Some(path);
+            }
+        }
+        if !has_detached {
+            break;
+        }
+        table = std::fs::read(MOUNTINFO)?;
     }
     let mut outcome = Ok(());
     for path in mount_points(&table).into_iter().filter(is_wanted).rev() {
-        // Processes that use the mount keep it; it only disappears from the directory.
-        let unmounted = umount2(&path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
-        outcome = unmounted.map_err(|error| (path, error)).and(outcome);
+        outcome = detach(&path).map_err(|error| (path, error)).and(outcome);
     }
     match (below(&directory)?.into_iter().find(is_wanted), outcome) {
         (None, _) => Ok(()),
@@ -52,6 +64,11 @@ pub(crate) fn unmount_except(directory: &Path, kept: &[&Path]) -> io::Result<()>
             Err(io::Error::new(io::ErrorKind::ResourceBusy, message))
         }
     }
+}
+
+/// Removes a mount, and those within it, from its directory. Processes that use it keep it.
+fn detach(path: &Path) -> nix::Result<()> {
+    umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)
 }
 
 /// Returns the mounts that have others within them, and a peer that does not belong to `directory`. An unmount within such a mount
@@ -247,7 +264,7 @@ mod tests {
         }
         let root = tempfile::tempdir().unwrap();
         let script = "mkdir -p host/disk uid/volume; mount --bind host host; mount --make-shared host
-            mount -t tmpfs disk host/disk; mount --rbind host uid/volume";
+            mount -t tmpfs disk host/disk; for start in 1 2; do mount --rbind host uid/volume; done";
         let status = std::process::Command::new("sh")
             .args(["-ec", script])
             .current_dir(&root)
