@@ -126,7 +126,7 @@ fn may_be_missing(volume: &Volume) -> bool {
     })
 }
 
-/// Returns the path of a claim if the host lacks it. The runtime would make an empty directory there.
+/// Returns the path of a claim if the host lacks it or its disk. The container would get an empty directory.
 pub(crate) fn missing_path(
     references: &References,
     layout: &Layout,
@@ -136,7 +136,13 @@ pub(crate) fn missing_path(
     let claim = persistent::usable_claim(references, pod, volume).ok()??;
     let place = persistent::place_of(references, layout, pod, &claim).ok()?;
     let is_missing = match &place {
-        Place::Local(directory) => !directory.is_dir(),
+        Place::Local(directory) => {
+            let bound = persistent::bound_volume(references, &pod.namespace, &claim);
+            let has_other_disk = bound.and_then(|bound| bound.metadata.as_ref()).is_some_and(|meta| {
+                kubelet_view::shows_other_disk(layout, &pod.uid, &meta.name, directory).unwrap_or(false)
+            });
+            has_other_disk || !directory.is_dir()
+        }
         Place::Host(host) => check_host_path(host).is_err(),
         Place::Own(_) | Place::Driver(_) | Place::Nfs(_) | Place::Device(_) => false,
     };
