@@ -349,6 +349,8 @@ pub(crate) const RUNTIME_ANSWER_MAX_BYTES: usize = 128 * 1024 * 1024;
 pub(crate) const MESSAGE_MAX_BYTES: usize = 16 * 1024;
 /// Size that the messages of one state may have over all containers of a pod, in bytes.
 pub(crate) const STATE_MESSAGES_MAX_BYTES: usize = 128 * 1024;
+/// Size that `volumeMounts` may have over all containers in a pod's status, in bytes. A container beyond its share shows none.
+pub(crate) const STATUS_MOUNTS_MAX_BYTES: usize = 32 * 1024;
 /// Maximum number of groups of a user that a container's status shows. An image can define any number.
 pub(crate) const STATUS_GROUPS_MAX: usize = 64;
 /// Maximum number of a pod's volumes that get a second mount for backup tools. Each mount slows the starts of all containers.

@@ -32,9 +32,12 @@ pub(crate) struct Waiting {
 
 /// Returns the part of a message that fits into the state of one container. The servers refuse a status that is too large.
 pub(crate) fn state_message(spec: &PodSpec, message: &str) -> String {
-    let count = spec.containers.len() + spec.init_containers.len() + spec.ephemeral_containers.len();
-    let share_bytes = limits::STATE_MESSAGES_MAX_BYTES / count.max(1);
+    let share_bytes = share_of_container(spec, limits::STATE_MESSAGES_MAX_BYTES);
     message[..message.floor_char_boundary(share_bytes.min(limits::MESSAGE_MAX_BYTES))].to_owned()
+}
+
+fn share_of_container(spec: &PodSpec, bytes: usize) -> usize {
+    bytes / (spec.containers.len() + spec.init_containers.len() + spec.ephemeral_containers.len()).max(1)
 }
 
 /// Builds the status to report.
@@ -195,6 +198,10 @@ impl Builder<'_> {
             volume_mounts: mount_statuses(self.input, container),
             ..ContainerStatus::default()
         };
+        let mounts_bytes: usize = status.volume_mounts.iter().map(prost::Message::encoded_len).sum();
+        if mounts_bytes > share_of_container(self.spec, limits::STATUS_MOUNTS_MAX_BYTES) {
+            status.volume_mounts = Vec::new();
+        }
         let last = entry.and_then(|entry| entry.last.as_ref());
         let previous = entry.and_then(|entry| entry.previous.as_ref());
         match newest_run(entry, &self.input.observed.containers, &container.name) {

@@ -1678,6 +1678,20 @@ fn mounts_are_read_only_all_the_way_down_if_the_runtime_can() {
 }
 
 #[test]
+fn large_mounts_are_left_out_of_the_status() {
+    let limit = crate::limits::STATUS_MOUNTS_MAX_BYTES;
+    for (bytes, shown) in [(limit / 2, 1), (limit, 0)] {
+        let mut container = mk_container("a");
+        container.volume_mounts = vec![VolumeMount {
+            mount_path: "/".repeat(bytes),
+            ..VolumeMount::default()
+        }];
+        let status = World::new(mk_pod("Always", vec![container])).plan().status.unwrap();
+        assert_eq!(status.container_statuses[0].volume_mounts.len(), shown);
+    }
+}
+
+#[test]
 fn the_default_seccomp_profile_applies_where_a_container_names_none() {
     let unconfined = serde_json::json!({"seccompProfile": {"type": "Unconfined"}});
     for (context, expected) in [
@@ -1686,7 +1700,7 @@ fn the_default_seccomp_profile_applies_where_a_container_names_none() {
         (unconfined, SecurityProfile::Unconfined),
     ] {
         let mut container = mk_container("a");
-        container.security_context = Some(trireme_proto::json::decode_value(&context).unwrap().value);
+        container.security_context = Some(Box::new(trireme_proto::json::decode_value(&context).unwrap().value));
         let mut world = World::new(mk_pod("Always", vec![container]));
         world.node.seccomp_default = true;
         while world.step() != "image IfNotPresent" {}
