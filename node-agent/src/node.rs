@@ -194,8 +194,11 @@ pub(crate) async fn keep_ports_listed(
     tunnel_port: Option<u16>,
     node: watch::Sender<Node>,
 ) {
+    // The first scan is due at once: on a new node, every listener counts as older than all services until then.
+    let mut scans = tokio::time::interval(limits::HOST_PORTS_PERIOD);
+    scans.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        tokio::time::sleep(limits::HOST_PORTS_PERIOD).await;
+        scans.tick().await;
         scanner.users.set_services(&network.read(), &addresses);
         let (addresses, mut moved) = (addresses.clone(), scanner.clone());
         let scan = move || {
