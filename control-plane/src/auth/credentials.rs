@@ -4,7 +4,9 @@
 
 use std::{fmt, future::pending, sync::Arc, time::Duration};
 
+use futures::future::OptionFuture;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::{Identity, Role};
 use crate::{
@@ -23,6 +25,8 @@ pub struct Credentials {
     checked_at: Option<Instant>,
     /// True if `is_valid` depends on roles, which can be in any namespace.
     pub(crate) is_impersonated: bool,
+    /// Revocation of the key that has signed the token. It must act at once: the caller could otherwise read a token of the next key.
+    pub(crate) key_revoked: Option<CancellationToken>,
 }
 
 impl Credentials {
@@ -38,15 +42,12 @@ impl Credentials {
     /// Returns the same credentials, which also end once `condition` is false.
     #[must_use]
     pub(crate) fn provided_that(self, condition: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        let Self {
-            expires_at, is_valid, ..
-        } = self;
+        let is_valid = self.is_valid;
         let both = move || is_valid.as_ref().is_none_or(|is_valid| is_valid()) && condition();
         Self {
-            expires_at,
             is_valid: Some(Arc::new(both)),
             checked_at: Some(Instant::now()),
-            is_impersonated: self.is_impersonated,
+            ..self
         }
     }
 
@@ -63,7 +64,13 @@ impl Credentials {
                 "the caller's credentials are not valid any more",
             ));
         }
-        Ok(())
+        self.require_key()
+    }
+
+    /// Refuses a token after its key was revoked.
+    pub(crate) fn require_key(&self) -> Result<(), ApiError> {
+        let is_revoked = self.key_revoked.as_ref().is_some_and(CancellationToken::is_cancelled);
+        if is_revoked { Err(key_revoked()) } else { Ok(()) }
     }
 
     /// Checks them again if the caller has withheld the body that names its request.
@@ -90,6 +97,12 @@ impl fmt::Debug for Credentials {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "Credentials until {:?}", self.expires_at)
     }
+}
+
+fn key_revoked() -> ApiError {
+    ApiError::unauthorized(
+        "the key of the bearer token was revoked during the request, which may have taken effect; get a new token",
+    )
 }
 
 /// Waits until credentials expire. `now` is the current time in seconds since 1970.
@@ -138,7 +151,9 @@ pub(super) async fn permission_lost(
             }
         }
     };
+    let revocation = OptionFuture::from(credentials.key_revoked.as_ref().map(CancellationToken::cancelled));
     tokio::select! {
+        Some(()) = revocation => key_revoked(),
         error = expired(credentials.expires_at, now) => error,
         error = loss => error,
     }

@@ -329,10 +329,7 @@ impl AccountTokens {
             let pod_key = ObjectKey::new(key.namespace.as_str(), pod.name.as_str());
             self.account_of_pod(node, (&pod_key, &pod.uid), &spec.audiences).await?;
         }
-        let created = self.create(key, request).await?;
-        // The key that has signed it can have replaced that of the caller's token just now.
-        permit.confirm()?;
-        Ok(created)
+        self.create(key, request).await
     }
 
     /// Returns the user that a token identifies to the API server, and how long it does so.
@@ -351,21 +348,24 @@ impl AccountTokens {
             let named = recipients.audiences.iter().filter(|own| found.audiences.contains(own));
             claims.audiences = named.cloned().collect();
         }
-        let (tokens, token) = (self.clone(), token.to_owned());
+        let mut credentials = Credentials::until(found.expires_at);
+        if let Proof::Account(..) = proof {
+            let revoked = self.keys.revocation_of(token);
+            credentials.key_revoked = Some(revoked.ok_or_else(|| refused(InvalidToken::UnknownKey.into()))?);
+        }
+        let tokens = self.clone();
         let is_valid = move || {
             let now = tokens.now();
-            tokens.is_trusted(&proof, &token) && tokens.world.read(|world| proof.user(world, &recipients, now).is_ok())
+            tokens.is_trusted(&proof) && tokens.world.read(|world| proof.user(world, &recipients, now).is_ok())
         };
-        let credentials = Credentials::until(found.expires_at).provided_that(is_valid);
-        Ok((found.user, credentials))
+        Ok((found.user, credentials.provided_that(is_valid)))
     }
 
-    /// Returns false if the key of a token was revoked since its check, or if the configuration of external issuers has changed.
-    fn is_trusted(&self, proof: &Proof, token: &str) -> bool {
+    /// Returns false if the configuration of external issuers has changed since the token's check.
+    fn is_trusted(&self, proof: &Proof) -> bool {
         match proof {
-            Proof::Account(..) => self.keys.has_key_of(token),
             Proof::Issued(_, accepted_by) => Arc::ptr_eq(accepted_by, &self.authenticators.active()),
-            Proof::Bootstrap(_) | Proof::Reviewed(_) => true,
+            Proof::Account(..) | Proof::Bootstrap(_) | Proof::Reviewed(_) => true,
         }
     }
 

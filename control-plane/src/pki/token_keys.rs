@@ -110,6 +110,8 @@ struct StoredKey {
 struct SigningKey {
     pair: EcdsaKeyPair,
     signs_from: i64,
+    /// Cancelled before a ring without this key is used.
+    revoked: CancellationToken,
 }
 
 /// All usable keys by id.
@@ -118,6 +120,8 @@ struct KeyRing {
     keys: BTreeMap<String, SigningKey>,
     /// Revision at which they were read.
     revision: i64,
+    /// Time at which this server last saw a key disappear.
+    revoked_at: Option<Instant>,
 }
 
 /// Header of a token.
@@ -204,12 +208,21 @@ impl TokenKeys {
     }
 
     /// Uses keys that were read, unless a later read was faster. They could contain a key that is revoked by now.
-    fn adopt(&self, ring: KeyRing) {
+    fn adopt(&self, mut ring: KeyRing) {
         // A token of a revoked key must not pass by memory once the new keys are visible.
         let mut verified = self.verified.write().unwrap_or_else(PoisonError::into_inner);
         let mut present = self.ring.write().unwrap_or_else(PoisonError::into_inner);
         if ring.revision < present.revision {
             return;
+        }
+        ring.revoked_at = present.revoked_at;
+        for (id, old) in &present.keys {
+            if let Some(kept) = ring.keys.get_mut(id) {
+                kept.revoked = old.revoked.clone();
+            } else {
+                old.revoked.cancel();
+                ring.revoked_at = Some(Instant::now());
+            }
         }
         *present = Arc::new(ring);
         drop(present);
@@ -223,7 +236,14 @@ impl TokenKeys {
         let pair = key_pair(&document).ok()?;
         (key_id(&pair) == id).then(|| {
             let signs_from = stored.signs_from;
-            (id.to_owned(), SigningKey { pair, signs_from })
+            (
+                id.to_owned(),
+                SigningKey {
+                    pair,
+                    signs_from,
+                    revoked: CancellationToken::new(),
+                },
+            )
         })
     }
 
@@ -382,6 +402,10 @@ impl TokenKeys {
     pub async fn sign(&self, claims: &TokenClaims) -> Result<String, TokenKeyError> {
         self.ensure().await?;
         let ring = self.current();
+        // A revoked token could read the Secret at a server that does not know of the revocation yet.
+        if matches!(claims, TokenClaims::Stored(_)) && ring.revoked_at.is_some_and(|at| at.elapsed() < TOKEN_KEY_LEAD) {
+            return Err(TokenKeyError::Crypto("a revocation has not reached all servers yet"));
+        }
         let now = self.environment.timestamp().as_second();
         let (id, key) = ring.signer(now).ok_or(TokenKeyError::Crypto("there is no key"))?;
         let header = Header {
@@ -439,9 +463,9 @@ impl TokenKeys {
         self.secrets.require_complete()
     }
 
-    /// Returns false once the key that a token names is revoked.
-    pub(crate) fn has_key_of(&self, token: &str) -> bool {
-        header_of(token).is_some_and(|header| self.current().keys.contains_key(&header.kid))
+    /// Returns the signal for the revocation of a token's key; `None` if this server does not have the key.
+    pub(crate) fn revocation_of(&self, token: &str) -> Option<CancellationToken> {
+        Some(self.current().keys.get(&header_of(token)?.kid)?.revoked.clone())
     }
 
     fn known(&self, digest: &[u8; 32]) -> Option<Arc<TokenClaims>> {
@@ -556,7 +580,9 @@ fn sealing_key(secret: &str) -> Result<LessSafeKey, TokenKeyError> {
 
 #[cfg(test)]
 mod tests {
+    use trireme_logic::account_tokens::stored::StoredTokenClaims;
     use trireme_logic::account_tokens::{Claims, Objects, Reference};
+    use trireme_proto::api::core::v1::{Secret, ServiceAccount};
     use trireme_store::LocalKv;
 
     use super::*;
@@ -616,6 +642,25 @@ mod tests {
         let newest = one.sign(&claims("3")).await.expect("a token");
         assert_eq!(header_of(&newest).expect("a header").kid, third);
         assert_eq!(one.verify(&token).await.expect_err("revoked"), InvalidToken::UnknownKey);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_revocation_is_signalled_and_delays_the_tokens_of_secrets() {
+        let (_, environment) = testing::manual();
+        let keys = TokenKeys::start(Arc::new(LocalKv::new()), vec!["secret"], environment);
+        let (mut secret, mut account) = (Secret::default(), ServiceAccount::default());
+        secret.metadata.get_or_insert_default();
+        account.metadata.get_or_insert_default();
+        let stored = TokenClaims::Stored(StoredTokenClaims::new(&secret, &account));
+        let token = keys.sign(&stored).await.expect("a token");
+        let revoked = keys.revocation_of(&token).expect("a known key");
+        for revoke_older in [false, true] {
+            keys.rotate(revoke_older).await.expect("rotated");
+            assert_eq!(revoked.is_cancelled(), revoke_older);
+            assert_eq!(keys.sign(&stored).await.is_err(), revoke_older);
+        }
+        tokio::time::advance(TOKEN_KEY_LEAD).await;
+        keys.sign(&stored).await.expect("a token");
     }
 
     #[tokio::test]

@@ -25,11 +25,11 @@ use super::{
     connections::CountedConnection,
     page::cookie,
     rest,
-    routes::{is_grpc, refuse},
+    routes::{is_grpc, refusal},
     websocket_token,
 };
 use crate::{
-    auth::{Identity, RequestNotes, Role, Wanted, permitted_roles},
+    auth::{Credentials, Identity, RequestNotes, Role, Wanted, permitted_roles},
     handlers::AccountTokens,
     status::ApiError,
     trace::{follow_parent_if, record},
@@ -52,7 +52,8 @@ pub(super) async fn authenticate(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let mut share = None;
+    let is_grpc = is_grpc(request.headers());
+    let (mut share, mut credentials) = (None, Credentials::default());
     match identify(&tokens, request.uri(), request.headers(), request.extensions()).await {
         Ok(Some(identity)) => {
             if let Some(sender) = request.extensions().get::<BodySender>() {
@@ -64,10 +65,11 @@ pub(super) async fn authenticate(
             if !matches!(identity.role(), Role::Admin | Role::Server | Role::System) {
                 share = Some(WorkerShare::of(identity.tenant_flow()));
             }
+            credentials = identity.credentials().clone();
             request.extensions_mut().insert(identity);
         }
         Ok(None) => {}
-        Err(error) if is_grpc(request.headers()) => return refuse(&request, error),
+        Err(error) if is_grpc => return refusal(is_grpc, error),
         Err(error) => return rest::refuse(request, &error),
     }
     let needs_sandbox = browser::needs_sandbox(request.headers());
@@ -78,6 +80,10 @@ pub(super) async fn authenticate(
         Some(share) => share.run(serving).await,
         None => serving.await,
     };
+    if let Err(error) = credentials.require_key() {
+        // The response can contain a token of the next key.
+        response = refusal(is_grpc, error);
+    }
     if needs_sandbox {
         browser::sandbox(response.headers_mut());
     }

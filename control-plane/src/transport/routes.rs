@@ -157,7 +157,11 @@ fn check_role(request: &mut Request) -> Result<(), ApiError> {
 
 /// Converts an error to the caller's protocol: a gRPC status, or a `Status` object.
 pub(super) fn refuse(request: &Request, error: ApiError) -> Response {
-    if is_grpc(request.headers()) {
+    refusal(is_grpc(request.headers()), error)
+}
+
+pub(super) fn refusal(is_grpc: bool, error: ApiError) -> Response {
+    if is_grpc {
         tonic::Status::from(error).into_http::<Body>()
     } else {
         documents::refusal(&error)

@@ -209,8 +209,6 @@ async fn a_watch_ends_with_the_key_of_its_token() {
     let watch = robot.send(&server, WATCH, &json!({})).await;
     assert_eq!(watch.status(), 200);
     revoke_key_of(&server, &robot).await;
-    // Each change of a binding brings the next check of tokens forward.
-    unbind_ann(&server).await;
     let ended = timeout(PATIENCE, watch.into_body().collect()).await;
     assert!(ended.is_ok(), "the watch goes on");
 }
