@@ -123,6 +123,12 @@ pub(crate) fn is_mount_point(path: &Path) -> io::Result<bool> {
     Ok(mount_points(&std::fs::read(MOUNTINFO)?).contains(&path))
 }
 
+/// Returns the nearest mount point at or above a path without links.
+pub(crate) fn holder_of(path: &Path) -> io::Result<PathBuf> {
+    let all = mount_points(&std::fs::read(MOUNTINFO)?).into_iter();
+    Ok(all.filter(|point| path.starts_with(point)).max().unwrap_or_default())
+}
+
 /// Returns true if a directory is on another file system than its parent.
 pub(crate) fn has_own_device(directory: &Path) -> io::Result<bool> {
     let device = |path: &Path| path.metadata().map(|found| std::os::unix::fs::MetadataExt::dev(&found));

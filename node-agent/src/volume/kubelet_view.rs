@@ -5,14 +5,13 @@
 use super::nfs::NfsMount;
 use super::persistent::{self, Place};
 use crate::limits::SHOWN_VOLUMES_PER_POD_MAX;
-use crate::mounts::{below, is_mount_point, make_private, unmount_below};
+use crate::mounts::{below, make_private, unmount_below};
 use crate::paths::{Layout, join_component};
 use crate::pod::References;
 use crate::runtime::PodIdentity;
 use nix::mount::{MsFlags, mount};
 use std::collections::BTreeMap;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use trireme_proto::api::core::v1::{PodSpec, Volume};
 
@@ -84,12 +83,6 @@ pub(crate) fn show(layout: &Layout, uid: &str, wanted: &BTreeMap<PathBuf, PathBu
     Ok(())
 }
 
-/// Returns true if the pod started with its `local` volume on another file system than the one that `directory` is on now.
-pub(super) fn shows_other_disk(layout: &Layout, uid: &str, name: &str, directory: &Path) -> io::Result<bool> {
-    let place = join_component(&directory_of(layout, uid)?.join(LOCAL), name).map_err(io::Error::other)?;
-    Ok(place.metadata()?.dev() != directory.metadata()?.dev() && is_mount_point(&place)?)
-}
-
 /// Undoes [`show`]. The volumes of storage drivers stay.
 pub(super) fn hide(layout: &Layout, uid: &str) -> io::Result<()> {
     let directory = directory_of(layout, uid)?;
@@ -134,8 +127,7 @@ mod tests {
         references
             .volumes
             .insert("pv".to_owned(), decode_value(&bound).unwrap().value);
-        let spec: PodSpec = decode_value(&spec).unwrap().value;
-        let wanted = wanted(&references, &layout, &pod, &spec);
+        let wanted = wanted(&references, &layout, &pod, &decode_value(&spec).unwrap().value);
         for source in wanted.values() {
             std::fs::create_dir_all(source.join("table")).unwrap();
         }
@@ -145,13 +137,7 @@ mod tests {
         let found = ["local-volume/pv", "empty-dir/0"]
             .map(|name| shown.join(format!("volumes/kubernetes.io~{name}/table")).exists());
         let count = below(&shown).unwrap().len();
-        let missing = || crate::volume::missing_path(&references, &layout, &pod, &spec.volumes[0]);
-        mount(Some("other"), &disk, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
-        let with_other_disk = missing();
-        nix::mount::umount(&disk).unwrap();
-        let with_own_disk = missing();
         crate::volume::release(&layout, "u", &[]).unwrap();
-        assert_eq!((with_other_disk, with_own_disk), (Some(disk.clone()), None));
         assert_eq!((found, count), ([true; 2], SHOWN_VOLUMES_PER_POD_MAX));
         assert!(!shown.exists() && disk.join("table").exists());
     }

@@ -8,6 +8,7 @@ mod atomic;
 mod content;
 pub(crate) mod image;
 pub(crate) mod kubelet_view;
+mod local_disk;
 mod memory;
 pub(crate) mod nested;
 pub(crate) mod nfs;
@@ -137,11 +138,8 @@ pub(crate) fn missing_path(
     let place = persistent::place_of(references, layout, pod, &claim).ok()?;
     let is_missing = match &place {
         Place::Local(directory) => {
-            let bound = persistent::bound_volume(references, &pod.namespace, &claim);
-            let has_other_disk = bound.and_then(|bound| bound.metadata.as_ref()).is_some_and(|meta| {
-                kubelet_view::shows_other_disk(layout, &pod.uid, &meta.name, directory).unwrap_or(false)
-            });
-            has_other_disk || !directory.is_dir()
+            let is_mounted = |pod: PathBuf| local_disk::check(&pod, &volume.name, directory).unwrap_or(true);
+            !directory.is_dir() || !layout.pod(&pod.uid).ok().is_none_or(is_mounted)
         }
         Place::Host(host) => check_host_path(host).is_err(),
         Place::Own(_) | Place::Driver(_) | Place::Nfs(_) | Place::Device(_) => false,

@@ -1,0 +1,51 @@
+//! Detects that the disk of a `local` volume is not mounted any more. Its empty mount point looks like a volume without data.
+//!
+//! A file in the pod's directory names the mount point that held the volume. It outlasts a reboot, after which a disk can come late and
+//! with another device number.
+
+use crate::mounts::holder_of;
+use crate::paths::{join_component, replace_file};
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::path::{Path, PathBuf};
+
+const RECORD_MODE: u32 = 0o600;
+
+/// Returns false if the mount that held `directory` at an earlier check is gone. Otherwise records the present one.
+pub(super) fn check(pod_directory: &Path, volume: &str, directory: &Path) -> io::Result<bool> {
+    let record = join_component(pod_directory, &format!("disk-of-{volume}")).map_err(io::Error::other)?;
+    let earlier = PathBuf::from(OsString::from_vec(std::fs::read(&record).unwrap_or_default()));
+    let directory = directory.canonicalize()?;
+    let present = holder_of(&directory)?;
+    if directory.starts_with(&earlier) && !present.starts_with(&earlier) {
+        return Ok(false);
+    }
+    if present != earlier {
+        replace_file(&record, present.as_os_str().as_bytes(), RECORD_MODE)?;
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::mount::{MsFlags, mount, umount};
+
+    #[test]
+    fn a_volume_waits_until_any_disk_is_back() {
+        if !nix::unistd::geteuid().is_root() {
+            eprintln!("NOT TESTED: mounting needs root");
+            return;
+        }
+        let (pod, disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let is_usable = || check(pod.path(), "data", disk.path()).ok();
+        assert_eq!(is_usable(), Some(true), "it never had a disk of its own");
+        for flags in [MsFlags::empty(), MsFlags::MS_BIND] {
+            mount(Some(pod.path()), disk.path(), Some("tmpfs"), flags, None::<&str>).unwrap();
+            let with_disk = is_usable();
+            umount(disk.path()).unwrap();
+            assert_eq!((with_disk, is_usable()), (Some(true), Some(false)));
+        }
+    }
+}
