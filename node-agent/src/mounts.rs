@@ -37,14 +37,15 @@ pub(crate) fn unmount_except(directory: &Path, kept: &[&Path]) -> io::Result<()>
             .into_iter()
             .filter(is_wanted)
             .collect();
-        let (mut has_detached, mut parent) = (false, None);
+        let mut detached: Option<&Path> = None;
         for path in &shared {
-            if parent.is_none_or(|parent| !path.starts_with(parent)) {
-                has_detached |= make_private(path).is_ok() && detach(path).is_ok();
-                parent = Some(path);
+            if detached.is_none_or(|parent| !path.starts_with(parent)) {
+                // A mount further up can cover it.
+                let mut places = path.ancestors().take_while(|place| is_wanted(&place.to_path_buf()));
+                detached = places.find(|place| detach_alone(place).is_ok()).or(detached);
             }
         }
-        if !has_detached {
+        if detached.is_none() {
             break;
         }
         table = std::fs::read(MOUNTINFO)?;
@@ -69,6 +70,13 @@ pub(crate) fn unmount_except(directory: &Path, kept: &[&Path]) -> io::Result<()>
 /// Removes a mount, and those within it, from its directory. Processes that use it keep it.
 fn detach(path: &Path) -> nix::Result<()> {
     umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)
+}
+
+/// Does the same, but leaves the peers of the mounts within it. They can be disks of the host.
+pub(crate) fn detach_alone(path: &Path) -> nix::Result<()> {
+    // This can fail on a stale network share, which must still go.
+    let _ = make_private(path);
+    detach(path)
 }
 
 /// Returns the mounts that have others within them, and a peer that does not belong to `directory`. An unmount within such a mount
@@ -173,7 +181,7 @@ fn is_shared(mountinfo: &[u8], path: &Path) -> bool {
 /// Removes what is mounted at this path.
 pub(crate) fn unmount(path: &Path) -> io::Result<()> {
     while is_mount_point(path)? {
-        umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?;
+        detach(path)?;
     }
     Ok(())
 }
@@ -270,7 +278,8 @@ mod tests {
         }
         let root = tempfile::tempdir().unwrap();
         let script = "mkdir -p host/disk uid/volume; mount --bind host host; mount --make-shared host
-            mount -t tmpfs disk host/disk; for start in 1 2; do mount --rbind host uid/volume; done";
+            mount -t tmpfs disk host/disk; for start in 1 2; do mount --rbind host uid/volume
+            mkdir -p uid/a; mount -t tmpfs cover uid/a; mkdir uid/a/x; mount --rbind host uid/a/x; done";
         let status = std::process::Command::new("sh")
             .args(["-ec", script])
             .current_dir(&root)

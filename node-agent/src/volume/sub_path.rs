@@ -9,7 +9,7 @@ use crate::paths::{join_component, join_relative, make_private_directory};
 use crate::runtime::{ContainerConfig, Mount};
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, open, openat, readlinkat};
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::mount::{MsFlags, mount};
 use nix::sys::stat::{Mode, fchmod, fstat, mkdirat};
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
@@ -131,7 +131,7 @@ fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 fn detach(place: &Path) {
-    while umount2(place, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).is_ok() {}
+    while mounts::detach_alone(place).is_ok() {}
 }
 
 /// Unmounts the parts of volumes that a pod's containers had.
