@@ -58,7 +58,7 @@ impl Credentials {
     }
 
     /// Refuses credentials after what they depend on was deleted.
-    pub(super) fn require_valid(&self) -> Result<(), ApiError> {
+    pub(crate) fn require_valid(&self) -> Result<(), ApiError> {
         if self.is_valid.as_ref().is_some_and(|is_valid| !is_valid()) {
             return Err(ApiError::unauthorized(
                 "the caller's credentials are not valid any more",

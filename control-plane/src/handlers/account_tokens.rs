@@ -329,7 +329,10 @@ impl AccountTokens {
             let pod_key = ObjectKey::new(key.namespace.as_str(), pod.name.as_str());
             self.account_of_pod(node, (&pod_key, &pod.uid), &spec.audiences).await?;
         }
-        self.create(key, request).await
+        let created = self.create(key, request).await?;
+        // The caller's account can have been replaced meanwhile by the one that the new token names.
+        permit.confirm()?;
+        Ok(created)
     }
 
     /// Returns the user that a token identifies to the API server, and how long it does so.

@@ -96,6 +96,8 @@ impl Contact {
         self.catch_up().await?;
         if identity.identified_at() < self.caught_up.load(Ordering::Acquire) {
             permit.confirm()?;
+        } else if let Some(credentials) = permit.credentials_for_secrets() {
+            credentials.require_valid()?;
         }
         Ok(())
     }

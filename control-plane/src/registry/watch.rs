@@ -26,7 +26,7 @@ use super::{
     watch_object::WatchObject,
 };
 use crate::{
-    auth::{Permit, Subresource, Verb},
+    auth::{Credentials, Permit, Subresource, Verb},
     limits::{self, CONVERTED_EVENTS_CONCURRENT},
     status::ApiError,
 };
@@ -94,6 +94,8 @@ pub struct ObjectWatch {
     permission_lost: BoxFuture<'static, ApiError>,
     /// Revision at which a revocable permission was confirmed. Missed changes would reach the watch before their revocation does.
     confirmed_at: Option<(Arc<Contact>, Revision)>,
+    /// Credentials that are checked before each batch of events.
+    credentials: Option<Credentials>,
 }
 
 impl Registry {
@@ -141,6 +143,7 @@ impl Registry {
         self.contact.confirm(permit).await?;
         Ok(ObjectWatch {
             confirmed_at,
+            credentials: permit.credentials_for_secrets().cloned(),
             present,
             converter: has_converter(ops.info()).then(|| Arc::clone(self)),
             unconverted: VecDeque::new(),
@@ -257,6 +260,9 @@ impl ObjectWatch {
             };
             if let Some((contact, revision)) = &self.confirmed_at {
                 contact.check_current_since(*revision)?;
+            }
+            if let Some(credentials) = self.credentials.as_ref().filter(|_| !batch.events.is_empty()) {
+                credentials.require_valid()?;
             }
             for event in &batch.events {
                 let Some(shared) = self.shared_events.share(self.ops, event) else {

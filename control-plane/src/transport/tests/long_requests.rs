@@ -179,27 +179,67 @@ async fn revoke_key_of(server: &TestServer, caller: &Caller) {
     let (mut cluster, _) = server.admin().cluster().await.expect("connected");
     let request = RotateTokenKeyRequest { revoke_older: true };
     cluster.rotate_token_key(request).await.expect("rotated");
+    await_refusal(server, caller).await;
+}
+
+async fn await_refusal(server: &TestServer, caller: &Caller) {
     let refused = async { while caller.ask(server, &format!("GET {POD}"), &json!({})).await.0 != 401 {} };
-    timeout(PATIENCE, refused).await.expect("the key is revoked");
+    timeout(PATIENCE, refused).await.expect("the token is revoked");
+}
+
+/// Sends the head of a request whose body is `{}`. Returns when the server waits for the body.
+async fn withhold(server: &TestServer, token: &str, line: &str, media_type: &str) -> TlsStream<TcpStream> {
+    let mut stream = connect(server, None).await;
+    let head = format!(
+        "{line} HTTP/1.1\r\nhost: localhost\r\nexpect: 100-continue\r\nauthorization: Bearer {token}\r\n\
+         content-type: application/{media_type}\r\ncontent-length: 2\r\n\r\n"
+    );
+    stream.write_all(head.as_bytes()).await.expect("sent");
+    expect_head(&mut stream, line, 100).await;
+    stream
 }
 
 #[tokio::test]
-async fn a_token_of_a_revoked_key_gets_none_of_the_new_key() {
-    let server = cluster().await;
-    let binding = json!({"metadata": {"name": "thief"}, "roleRef": {"kind": "ClusterRole", "name": "edit"},
-        "subjects": [{"kind": "ServiceAccount", "name": "robot"}]});
-    as_admin(&server, &format!("POST {BINDINGS}"), &binding).await;
-    let token = token_of(&server, "shop", "robot", json!({})).await;
-    let mut stream = connect(&server, None).await;
-    let head = format!(
-        "POST /api/v1/namespaces/shop/serviceaccounts/robot/token HTTP/1.1\r\nhost: localhost\r\nexpect: 100-continue\r\n\
-         authorization: Bearer {token}\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\r\n"
-    );
-    stream.write_all(head.as_bytes()).await.expect("sent");
-    expect_head(&mut stream, "the head", 100).await;
-    revoke_key_of(&server, &Caller::with_token(&token)).await;
-    stream.write_all(b"{}").await.expect("sent");
-    expect_head(&mut stream, "the body", 401).await;
+async fn a_revoked_token_does_not_get_its_successor() {
+    const ACCOUNTS: &str = "/api/v1/namespaces/shop/serviceaccounts";
+    const SECRETS: &str = "/api/v1/namespaces/shop/secrets";
+    let named = |name: &str| json!({"metadata": {"name": name}});
+    for by_key in [true, false] {
+        let server = cluster().await;
+        let binding = json!({"metadata": {"name": "thief"}, "roleRef": {"kind": "ClusterRole", "name": "edit"},
+            "subjects": [{"kind": "ServiceAccount", "name": "robot"}]});
+        as_admin(&server, &format!("POST {BINDINGS}"), &binding).await;
+        let token = token_of(&server, "shop", "robot", json!({})).await;
+        let thief = Caller::with_token(&token);
+        let watch = thief.send(&server, &format!("GET {SECRETS}?watch=1"), &json!({})).await;
+        assert_eq!(watch.status(), 200);
+        let withheld = [
+            withhold(&server, &token, &format!("POST {ACCOUNTS}/robot/token"), "json").await,
+            withhold(
+                &server,
+                &token,
+                &format!("PATCH {SECRETS}/successor"),
+                "merge-patch+json",
+            )
+            .await,
+        ];
+        if by_key {
+            revoke_key_of(&server, &thief).await;
+        } else {
+            as_admin(&server, &format!("DELETE {ACCOUNTS}/robot"), &json!({})).await;
+            as_admin(&server, &format!("POST {ACCOUNTS}"), &named("robot")).await;
+            await_refusal(&server, &thief).await;
+        }
+        as_admin(&server, &format!("POST {SECRETS}"), &named("successor")).await;
+        for mut stream in withheld {
+            stream.write_all(b"{}").await.expect("sent");
+            expect_head(&mut stream, "the body", 401).await;
+        }
+        let events = timeout(PATIENCE, watch.into_body().collect())
+            .await
+            .expect("the watch ends");
+        assert!(!String::from_utf8_lossy(&events.expect("events").to_bytes()).contains("successor"));
+    }
 }
 
 #[tokio::test]
