@@ -16,10 +16,11 @@ use std::path::{Path, PathBuf};
 use trireme_proto::api::core::v1::{PodSpec, Volume};
 
 const EMPTY_DIR: &str = "kubernetes.io~empty-dir";
-const LOCAL: &str = "kubernetes.io~local-volume";
 const NFS: &str = "kubernetes.io~nfs";
 
 /// Returns the directories to show, by `PLUGIN/NAME`. A kubelet shows no volumes with a `hostPath`.
+///
+/// `local` volumes are left out, too. The host can change their mounts, and a backup of an outdated view would succeed without the data.
 pub(crate) fn wanted(
     references: &References,
     layout: &Layout,
@@ -34,9 +35,10 @@ pub(crate) fn wanted(
                     .as_ref()?
                     .name;
                 match persistent::place_of(references, layout, pod, &claim).ok()? {
-                    Place::Local(path) => (LOCAL, name, path),
                     Place::Nfs(export) => (NFS, name, export.path),
-                    Place::Own(_) | Place::Host(_) | Place::Driver(_) | Place::Device(_) => return None,
+                    Place::Local(_) | Place::Own(_) | Place::Host(_) | Place::Driver(_) | Place::Device(_) => {
+                        return None;
+                    }
                 }
             }
             None if super::is_empty_dir(volume) => {
@@ -86,7 +88,7 @@ pub(crate) fn show(layout: &Layout, uid: &str, wanted: &BTreeMap<PathBuf, PathBu
 /// Undoes [`show`]. The volumes of storage drivers stay.
 pub(super) fn hide(layout: &Layout, uid: &str) -> io::Result<()> {
     let directory = directory_of(layout, uid)?;
-    for plugin in [EMPTY_DIR, LOCAL, NFS].map(|plugin| directory.join(plugin)) {
+    for plugin in [EMPTY_DIR, NFS].map(|plugin| directory.join(plugin)) {
         unmount_below(&plugin)?;
         for place in std::fs::read_dir(&plugin).into_iter().flatten().flatten() {
             let _ = std::fs::remove_dir(place.path());
@@ -106,7 +108,7 @@ mod tests {
     use trireme_proto::json::decode_value;
 
     #[test]
-    fn volumes_are_shown_until_the_pod_ends_and_keep_their_data() {
+    fn volumes_other_than_local_ones_are_shown_until_the_pod_ends() {
         if !nix::unistd::geteuid().is_root() {
             eprintln!("NOT TESTED: mounting needs root");
             return;
@@ -118,7 +120,7 @@ mod tests {
             ..PodIdentity::default()
         };
         let mut volumes = vec![json!({"name": "data", "persistentVolumeClaim": {"claimName": "data"}})];
-        volumes.extend((0..SHOWN_VOLUMES_PER_POD_MAX).map(|name| json!({"name": name.to_string(), "emptyDir": {}})));
+        volumes.extend((0..=SHOWN_VOLUMES_PER_POD_MAX).map(|name| json!({"name": name.to_string(), "emptyDir": {}})));
         let mounts: Vec<_> = volumes.iter().map(|volume| json!({"name": volume["name"]})).collect();
         let spec = json!({"containers": [{"volumeMounts": mounts}], "volumes": volumes});
         let bound =
@@ -138,7 +140,7 @@ mod tests {
             .map(|name| shown.join(format!("volumes/kubernetes.io~{name}/table")).exists());
         let count = below(&shown).unwrap().len();
         crate::volume::release(&layout, "u", &[]).unwrap();
-        assert_eq!((found, count), ([true; 2], SHOWN_VOLUMES_PER_POD_MAX));
-        assert!(!shown.exists() && disk.join("table").exists());
+        assert_eq!((found, count), ([false, true], SHOWN_VOLUMES_PER_POD_MAX));
+        assert!(!shown.exists());
     }
 }
