@@ -11,7 +11,7 @@ use crate::plugins::devices::DeviceError;
 use crate::pod::machine::{grace_seconds, is_sidecar};
 use crate::pod::spec::{all_containers, spec_of};
 use crate::pod::{CREATE_CONTAINER_ERROR, hosts};
-use crate::runtime::{ContainerConfig, ImageDetails, ImageUser, SandboxConfig, Security, SecurityProfile};
+use crate::runtime::{ContainerConfig, ImageDetails, ImageUser, Propagation, SandboxConfig, Security, SecurityProfile};
 use crate::volume::{self, nfs::NfsMount};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -134,12 +134,19 @@ impl OperationContext {
         };
         let (identity, references) = (order.identity.clone(), order.references());
         let (plugins, layout) = (self.plugins.clone(), self.layout.clone());
+        // The container itself may make the mounts there, as a sidecar with FUSE does.
+        let shared = container
+            .mounts
+            .iter()
+            .filter(|mount| mount.propagation == Propagation::Bidirectional);
+        let shared: Vec<String> = shared.map(|mount| mount.volume.clone()).collect();
         let bare = blocking(move || {
             let mut bare = plugins.volumes.unserved(&pod, &identity, &references);
             let volumes = spec_of(&pod).volumes.iter();
             bare.extend(
                 volumes
                     .clone()
+                    .filter(|claim| !shared.contains(&claim.name))
                     .filter_map(|claim| volume::missing_path(&references, &layout, &identity, claim)),
             );
             let exports = volumes.filter_map(|volume| NfsMount::of(&references, &layout, &identity, volume));
