@@ -11,6 +11,7 @@
 
 mod configuration;
 mod device_usage;
+mod endpoint_slices;
 mod excerpt;
 mod health;
 mod index;

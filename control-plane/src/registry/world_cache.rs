@@ -11,7 +11,7 @@ use std::{
 
 use tokio::sync::{Notify, watch};
 use trireme_logic::{
-    facts::{configuration::ConfigurationKind, endpoint_slices, pods, storage},
+    facts::{configuration::ConfigurationKind, pods, storage},
     kind::{Kind, KindInfo},
     kinds::{self, Catalogue},
     network::{
@@ -389,7 +389,7 @@ impl Finder for WorldCache {
     }
 
     fn addresses_in_slices(&self, service: &ObjectKey, port: &str, seed: u64) -> Vec<(EndpointAddress, i32)> {
-        self.read(|world| endpoint_slices::ready_addresses(world, service, port, seed, PROXY_ENDPOINTS_TRIED_MAX))
+        self.read(|world| world.ready_addresses(service, port, seed, PROXY_ENDPOINTS_TRIED_MAX))
     }
 
     fn footprint_bytes(&self, namespace: &str) -> usize {

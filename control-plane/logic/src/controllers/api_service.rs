@@ -16,7 +16,7 @@ use trireme_proto::api::{
 
 use crate::{
     controller::{Context, Controller, Outcome, Write},
-    facts::{conditions, endpoint_slices, owners},
+    facts::{conditions, owners},
     kind::{Kind, metadata_of},
     kinds::{AggregatedApi, api_service::AVAILABLE, custom_resource_definition::spec_of, webhook::DEFAULT_PORT},
     object::ObjectKey,
@@ -186,11 +186,11 @@ pub fn obstacle(world: &World, api: &AggregatedApi) -> Option<(&'static str, Str
         let message = format!("service/{name} in {namespace:?} is not listening on port {port}");
         return Some(("ServicePortError", message));
     };
-    if !endpoint_slices::ready_addresses(world, &key, &port.name, 0, 1).is_empty() {
+    if !world.ready_addresses(&key, &port.name, 0, 1).is_empty() {
         return None;
     }
     let endpoints = world.get::<Endpoints>(&key);
-    if endpoints.is_none() && endpoint_slices::slices_of(world, &key).is_empty() {
+    if endpoints.is_none() && world.slices_of_service(&key).is_empty() {
         let message = format!("cannot find endpoints for service/{name} in {namespace:?}");
         return Some(("EndpointsNotFound", message));
     }
