@@ -393,6 +393,8 @@ pub(crate) const PROBE_INTERIM_RESPONSES_MAX: usize = 32;
 pub(crate) const SHIM_START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the agent's containerd to respond on its socket.
 pub(crate) const CONTAINERD_START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Period for searching shims that the agent's containerd has forgotten.
+pub(crate) const LEAKED_SHIMS_PERIOD: Duration = Duration::from_secs(5);
 /// Period for checking the agent's containerd.
 pub(crate) const CONTAINERD_PROBE_PERIOD: Duration = Duration::from_secs(2);
 /// Period for detecting lost entries of pods and of the tunnel in the table of neighbours.

@@ -8,6 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::BTreeSet;
 use std::fmt::from_fn;
+use std::process::Stdio;
 use trireme_node_agent::runtime::containerd::ContainerdConfig;
 use trireme_node_agent::{AgentConfig, mounts_below};
 
@@ -165,4 +166,41 @@ async fn a_pod_starts_and_ends_although_containerd_is_killed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_starts_and_ends_although_its_shims_are_killed() {
     kill_at_each_step(Victim::Shims).await;
+}
+
+/// containerd leaks a shim only in a short race, so shells with the command line of a shim stand in.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_shim_without_bundle_and_containers_is_killed() {
+    on_containerd(|cluster, config| async move {
+        let agent = Agent::start(&config);
+        cluster.put_pod(&pod("neighbour", "Always", &[]));
+        reported(&cluster, "uid-neighbour", is_ready).await;
+        cluster.forget_statuses();
+        let mut commands = runtime_processes(&config).into_iter().map(command_of);
+        let real = commands.find(|command| is_shim(command)).unwrap();
+        let value_of = |flag| real.split(' ').skip_while(|word| *word != flag).nth(1).unwrap();
+        let start_shim = |sandbox: &str| {
+            let bundle = tempfile::tempdir().unwrap();
+            let mut shell = tokio::process::Command::new("sh");
+            shell.arg0("containerd-shim").current_dir(&bundle);
+            shell.args(["-c", "read line", "-id", sandbox, "-address", value_of("-address")]);
+            (shell.stdin(Stdio::piped()).spawn().unwrap(), bundle)
+        };
+        let (mut starting, _bundle) = start_shim("starting");
+        let (mut used, bundle) = start_shim(value_of("-id"));
+        bundle.close().unwrap();
+        // The second search begins after the first has dealt with all shims.
+        for _ in 0..2 {
+            let (mut leaked, bundle) = start_shim("leaked");
+            bundle.close().unwrap();
+            eventually("the leaked shim is killed", || {
+                std::future::ready(leaked.try_wait().unwrap())
+            })
+            .await;
+        }
+        assert_eq!([starting.try_wait().unwrap(), used.try_wait().unwrap()], [None, None]);
+        assert!(!cluster.was_unready("uid-neighbour"));
+        agent.stop().await;
+    })
+    .await;
 }

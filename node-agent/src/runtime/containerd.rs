@@ -267,8 +267,31 @@ impl Containerd {
             .with_own_containerd(Arc::clone(&self.marker), self.config.state().join(BUNDLES))
     }
 
-    /// Starts containerd again whenever it does not respond, and rotates its log. Runs until it is dropped.
+    /// Keeps containerd running, and cleans up after it. Runs until it is dropped.
     pub(crate) async fn supervise(&self) {
+        tokio::join!(self.keep_running(), self.kill_leaked_shims());
+    }
+
+    /// Kills shims that containerd has forgotten. It leaves one if the start of a sandbox is cancelled at the wrong moment.
+    async fn kill_leaked_shims(&self) {
+        loop {
+            tokio::time::sleep(limits::LEAKED_SHIMS_PERIOD).await;
+            let socket = self.config.socket();
+            let search = tokio::task::spawn_blocking(move || leftovers::shims_without_bundle(&socket));
+            let shims = search.await.unwrap_or_default();
+            // Containers can outlive the bundle of their sandbox.
+            if !shims.is_empty()
+                && let Ok(inventory) = self.runtime().inventory().await
+            {
+                let socket = self.config.socket();
+                let _ = tokio::task::spawn_blocking(move || leftovers::kill_unused_shims(&shims, &inventory, &socket))
+                    .await;
+            }
+        }
+    }
+
+    /// Starts containerd again whenever it does not respond, and rotates its log.
+    async fn keep_running(&self) {
         loop {
             tokio::time::sleep(limits::CONTAINERD_PROBE_PERIOD).await;
             if let Err(error) = rotate_log(&self.log_file(), limits::LOG_FILE_MAX_BYTES).await {

@@ -53,12 +53,7 @@ impl Leftovers {
 
     /// Removes what no pod uses. `inventory` is what the next containerd at `socket` has found.
     pub(super) fn remove_unused(&self, inventory: &Inventory, socket: &Path) {
-        for shim in self.shims.iter().filter(|shim| is_shim(**shim, socket)) {
-            if sandbox_of(&command_line(*shim)).is_some_and(|sandbox| !has_processes(inventory, &sandbox)) {
-                tracing::info!(shim, "killing a shim that has no container");
-                let _ = kill(Pid::from_raw(*shim), Signal::SIGKILL);
-            }
-        }
+        kill_unused_shims(&self.shims, inventory, socket);
         let inode = |path: &Path| path.metadata().map(|metadata| metadata.ino());
         let used: BTreeSet<u64> = processes()
             .filter_map(|process| inode(Path::new(&format!("/proc/{process}/ns/net"))).ok())
@@ -71,6 +66,29 @@ impl Leftovers {
                     Err(error) => tracing::warn!(%path, %error, "cannot remove an unused network namespace"),
                 }
             }
+        }
+    }
+}
+
+/// Returns the shims of the containerd at `socket` whose working directory, the sandbox's bundle, is deleted. A sandbox that is still
+/// starting is not listed yet, but has its bundle.
+pub(super) fn shims_without_bundle(socket: &Path) -> Vec<i32> {
+    let has_no_bundle = |process: &i32| {
+        let directory = std::fs::read_link(format!("/proc/{process}/cwd"));
+        directory.is_ok_and(|path| path.as_os_str().as_encoded_bytes().ends_with(b" (deleted)"))
+    };
+    processes()
+        .filter(has_no_bundle)
+        .filter(|process| is_shim(*process, socket))
+        .collect()
+}
+
+/// Kills each of `shims` in whose sandbox nothing runs. `inventory` must be newer than `shims`.
+pub(super) fn kill_unused_shims(shims: &[i32], inventory: &Inventory, socket: &Path) {
+    for shim in shims.iter().filter(|shim| is_shim(**shim, socket)) {
+        if sandbox_of(&command_line(*shim)).is_some_and(|sandbox| !has_processes(inventory, &sandbox)) {
+            tracing::info!(shim, "killing a shim that has no container");
+            let _ = kill(Pid::from_raw(*shim), Signal::SIGKILL);
         }
     }
 }
