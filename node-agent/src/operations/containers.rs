@@ -12,8 +12,9 @@ use crate::pod::machine::{grace_seconds, is_sidecar};
 use crate::pod::spec::{all_containers, spec_of};
 use crate::pod::{CREATE_CONTAINER_ERROR, hosts};
 use crate::runtime::{ContainerConfig, ImageDetails, ImageUser, Propagation, SandboxConfig, Security, SecurityProfile};
-use crate::volume::{self, nfs::NfsMount};
-use std::collections::BTreeMap;
+use crate::volume::{self, local_disk, nfs::NfsMount, persistent::Place};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,30 +129,45 @@ impl OperationContext {
     }
 
     /// Fails if a volume of a driver, an NFS export or a claim's disk is not mounted. The container would write to the node's disk.
+    /// Records the disks of the container's `local` volumes for later starts.
     async fn require_mounts(&self, order: &Order, container: &ContainerConfig) -> Result<(), OrderFailure> {
         let Some(pod) = order.pod.clone().filter(|_| !container.mounts.is_empty()) else {
             return Ok(());
         };
         let (identity, references) = (order.identity.clone(), order.references());
         let (plugins, layout) = (self.plugins.clone(), self.layout.clone());
-        // The container itself may make the mounts there, as a sidecar with FUSE does.
+        let names = container.mounts.iter().map(|mount| mount.volume.clone());
+        let mounted: BTreeSet<String> = names.collect();
         let shared = container
             .mounts
             .iter()
             .filter(|mount| mount.propagation == Propagation::Bidirectional);
-        let shared: Vec<String> = shared.map(|mount| mount.volume.clone()).collect();
+        let shared: BTreeSet<String> = shared.map(|mount| mount.volume.clone()).collect();
         let bare = blocking(move || {
             let mut bare = plugins.volumes.unserved(&pod, &identity, &references);
             let volumes = spec_of(&pod).volumes.iter();
-            bare.extend(
-                volumes
-                    .clone()
-                    .filter(|claim| !shared.contains(&claim.name))
-                    .filter_map(|claim| volume::missing_path(&references, &layout, &identity, claim)),
-            );
-            let exports = volumes.filter_map(|volume| NfsMount::of(&references, &layout, &identity, volume));
-            let paths = exports.map(|export| export.path);
-            bare.extend(paths.filter(|path| !is_mount_point(path).unwrap_or(true)));
+            for volume in volumes.filter(|volume| mounted.contains(&volume.name)) {
+                let name = &volume.name;
+                let export = NfsMount::of(&references, &layout, &identity, volume).map(Place::Nfs);
+                let Some(place) = export.or_else(|| volume::claimed_place(&references, &layout, &identity, volume))
+                else {
+                    continue;
+                };
+                let is_usable = match &place {
+                    place if volume::is_missing(place) => Ok(false),
+                    Place::Nfs(export) => is_mount_point(&export.path),
+                    // A container that shares its mounts may have made the recorded one itself, as a sidecar with FUSE does.
+                    Place::Local(directory) if !shared.contains(name) => {
+                        let pod_directory = layout.pod(&identity.uid).map_err(io::Error::other)?;
+                        local_disk::check_and_record(&pod_directory, name, directory)
+                    }
+                    _ => Ok(true),
+                };
+                let unknown = |error| io::Error::other(format!("cannot check the mount of volume {name:?}: {error}"));
+                if !is_usable.map_err(unknown)? {
+                    bare.push(place.path().to_owned());
+                }
+            }
             Ok(bare)
         });
         let bare = bare
@@ -560,12 +576,10 @@ impl OperationContext {
         };
         let mounts = container.mounts.clone();
         let made = tokio::task::spawn_blocking(move || volume::nested::make_places(spec_of(&pod), &mounts)).await;
-        made.map_err(std::io::Error::other)
-            .and_then(|made| made)
-            .map_err(|error| {
-                let message = format!("cannot make the place for a volume within another one: {error}");
-                failure("CreateContainerConfigError", message)
-            })
+        made.map_err(io::Error::other).and_then(|made| made).map_err(|error| {
+            let message = format!("cannot make the place for a volume within another one: {error}");
+            failure("CreateContainerConfigError", message)
+        })
     }
 
     /// Returns the pod's address for hooks.

@@ -13,16 +13,22 @@ use std::path::{Path, PathBuf};
 const RECORD_MODE: u32 = 0o600;
 
 /// Returns false if the mount that held `directory` at an earlier check is gone. Otherwise records the present one.
-pub(super) fn check(pod_directory: &Path, volume: &str, directory: &Path) -> io::Result<bool> {
+pub(crate) fn check_and_record(pod_directory: &Path, volume: &str, directory: &Path) -> io::Result<bool> {
     let record = join_component(pod_directory, &format!("disk-of-{volume}")).map_err(io::Error::other)?;
-    let earlier = PathBuf::from(OsString::from_vec(std::fs::read(&record).unwrap_or_default()));
+    let earlier = match std::fs::read(&record) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => PathBuf::new(),
+        read => PathBuf::from(OsString::from_vec(read?)),
+    };
     let directory = directory.canonicalize()?;
     let present = holder_of(&directory)?;
     if directory.starts_with(&earlier) && !present.starts_with(&earlier) {
         return Ok(false);
     }
-    if present != earlier {
-        replace_file(&record, present.as_os_str().as_bytes(), RECORD_MODE)?;
+    // The volume is usable, also if the node's own disk is full.
+    if present != earlier
+        && let Err(error) = replace_file(&record, present.as_os_str().as_bytes(), RECORD_MODE)
+    {
+        tracing::warn!(record = %record.display(), %error, "cannot record the disk of a local volume");
     }
     Ok(true)
 }
@@ -39,7 +45,7 @@ mod tests {
             return;
         }
         let (pod, disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let is_usable = || check(pod.path(), "data", disk.path()).ok();
+        let is_usable = || check_and_record(pod.path(), "data", disk.path()).ok();
         assert_eq!(is_usable(), Some(true), "it never had a disk of its own");
         for flags in [MsFlags::empty(), MsFlags::MS_BIND] {
             mount(Some(pod.path()), disk.path(), Some("tmpfs"), flags, None::<&str>).unwrap();

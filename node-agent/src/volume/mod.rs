@@ -8,7 +8,7 @@ mod atomic;
 mod content;
 pub(crate) mod image;
 pub(crate) mod kubelet_view;
-mod local_disk;
+pub(crate) mod local_disk;
 mod memory;
 pub(crate) mod nested;
 pub(crate) mod nfs;
@@ -31,7 +31,7 @@ use std::fs::FileType;
 use std::io::{self, Read as _, Write as _};
 use std::net::IpAddr;
 use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use tokens::PodTokens;
 use trireme_proto::api::core::v1::{HostPathVolumeSource, Pod, PodSpec, Volume};
@@ -127,24 +127,24 @@ fn may_be_missing(volume: &Volume) -> bool {
     })
 }
 
-/// Returns the path of a claim if the host lacks it or its disk. The container would get an empty directory.
-pub(crate) fn missing_path(
+/// Returns the place of a volume's claim. `None` without a usable claim.
+pub(crate) fn claimed_place(
     references: &References,
     layout: &Layout,
     pod: &PodIdentity,
     volume: &Volume,
-) -> Option<PathBuf> {
+) -> Option<Place> {
     let claim = persistent::usable_claim(references, pod, volume).ok()??;
-    let place = persistent::place_of(references, layout, pod, &claim).ok()?;
-    let is_missing = match &place {
-        Place::Local(directory) => {
-            let is_mounted = |pod: PathBuf| local_disk::check(&pod, &volume.name, directory).unwrap_or(true);
-            !directory.is_dir() || !layout.pod(&pod.uid).ok().is_none_or(is_mounted)
-        }
+    persistent::place_of(references, layout, pod, &claim).ok()
+}
+
+/// Returns true if the host lacks the path of a claim. The container would get an empty directory.
+pub(crate) fn is_missing(place: &Place) -> bool {
+    match place {
+        Place::Local(directory) => !directory.is_dir(),
         Place::Host(host) => check_host_path(host).is_err(),
         Place::Own(_) | Place::Driver(_) | Place::Nfs(_) | Place::Device(_) => false,
-    };
-    is_missing.then(|| place.path().to_owned())
+    }
 }
 
 fn prepare_one(
@@ -351,6 +351,7 @@ fn check_path(name: &str, kind: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::path::PathBuf;
     use trireme_proto::api::core::v1::{PersistentVolumeClaimVolumeSource, PodSecurityContext, PodSpec, VolumeSource};
 
     #[test]
@@ -456,13 +457,13 @@ mod tests {
                 "disk".to_owned(),
                 trireme_proto::json::decode_value(&bound).unwrap().value,
             );
-            let missing = missing_path(
+            let place = claimed_place(
                 &references,
                 &Layout::new(PathBuf::new()),
                 &PodIdentity::default(),
                 &volume,
             );
-            assert_eq!(missing.is_some(), expected);
+            assert_eq!(is_missing(&place.unwrap()), expected);
         }
     }
 }

@@ -263,6 +263,58 @@ async fn a_container_does_not_start_on_a_volume_that_is_not_mounted() {
 }
 
 #[tokio::test]
+async fn a_start_checks_the_local_volumes_that_it_mounts() {
+    let mut bench = bench(None, None);
+    let disk = bench.context.layout.root().canonicalize().unwrap().join("disk");
+    let pod = br#"{"spec":{"volumes":[{"name":"data","persistentVolumeClaim":{"claimName":"data"}}]}}"#;
+    let pod: Pod = trireme_proto::json::decode(pod).unwrap().value;
+    let bound = serde_json::json!({"spec": {"claimRef": {"name": "data"}, "local": {"path": disk}}});
+    let bound = trireme_proto::json::decode_value(&bound).unwrap().value;
+    let mut references = crate::pod::References::default();
+    references.volumes.insert("disk".to_owned(), bound);
+    bench.order.references = tokio::sync::watch::channel(Arc::new(references)).1;
+    bench.order.identity.uid = "u1".to_owned();
+    bench.order.pod = Some(Arc::new(pod));
+    let record = bench.context.layout.pod("u1").unwrap().join("disk-of-data");
+    let refusal = async |volume: &str, propagation| {
+        let mount = Mount {
+            volume: volume.to_owned(),
+            container_path: "/data".to_owned(),
+            host_path: disk.clone(),
+            sub_path: PathBuf::new(),
+            read_only: false,
+            recursive_read_only: false,
+            propagation,
+        };
+        let container = ContainerConfig {
+            mounts: vec![mount],
+            ..ContainerConfig::default()
+        };
+        let checked = bench.context.require_mounts(&bench.order, &container).await;
+        checked.err().map(|failure| failure.reason)
+    };
+    let (plain, shared) = (Propagation::None, Propagation::Bidirectional);
+    assert_eq!(refusal("data", shared).await, Some(VOLUME_NOT_MOUNTED), "no path");
+    std::fs::create_dir(&disk).unwrap();
+    assert_eq!(refusal("data", plain).await, None, "the record cannot be written");
+
+    std::fs::create_dir_all(&record).unwrap();
+    let unreadable = refusal("data", plain).await;
+    assert_eq!(unreadable, Some("CreateContainerConfigError"));
+    std::fs::remove_dir(&record).unwrap();
+
+    assert_eq!(refusal("other", plain).await, None);
+    assert!(!record.exists());
+    assert_eq!(refusal("data", plain).await, None);
+    assert!(record.exists());
+
+    // The record names a mount that is gone.
+    std::fs::write(&record, disk.to_str().unwrap()).unwrap();
+    assert_eq!(refusal("data", shared).await, None);
+    assert_eq!(refusal("data", plain).await, Some(VOLUME_NOT_MOUNTED));
+}
+
+#[tokio::test]
 async fn a_hook_can_run_again_in_its_container() {
     let bench = bench(command(&["exit", "3"]), None);
     let sandbox = SandboxConfig::default();
