@@ -4,13 +4,14 @@
 use super::Driver;
 use crate::agent::pods::PodState;
 use crate::paths::{Layout, blocking};
-use crate::pod::VolumeObservation;
 use crate::pod::containers::may_run;
 use crate::pod::spec::spec_of;
-use crate::runtime::SandboxState;
+use crate::pod::{References, VolumeObservation};
+use crate::runtime::{ContainerState, SandboxState};
 use crate::session::connection::Cluster;
 use crate::session::reporter::retry_delay;
 use crate::volume::persistent;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use trireme_proto::api::core::v1::PersistentVolume;
 use trireme_proto::v1;
@@ -27,26 +28,11 @@ impl Driver {
         }
     }
 
-    /// Makes a new pod wait for its `ReadWriteOncePod` claims. The scheduler does not see a pod that was deleted by force.
+    /// Makes a new pod wait for its `ReadWriteOncePod` claims. The scheduler does not see a pod that was deleted by force, and does not
+    /// check one that is created with `nodeName`.
     pub(super) fn find_taken_claim(&mut self, uid: &str) {
         let Some(state) = self.pods.get(uid) else { return };
-        let (namespace, name) = (&state.identity.namespace, &state.identity.name);
-        let is_taken = |claim: &String| {
-            let volume = persistent::bound_volume(&self.world.references, namespace, claim);
-            let mut others = self
-                .pods
-                .values()
-                .filter(|other| other.identity.namespace == *namespace);
-            volume.is_some_and(|volume| {
-                is_for_one_pod(volume)
-                    && others.any(|other| !other.is_assigned && is_up(other) && may_use(other, volume))
-            })
-        };
-        let new = state.pod.as_deref().into_iter().filter(|_| !is_up(state));
-        let taken = new
-            .flat_map(|pod| &spec_of(pod).volumes)
-            .filter_map(|volume| persistent::claim_name(name, volume))
-            .find(is_taken);
+        let taken = taken_claim(state, self.pods.values(), &self.world.references);
         if let Some(state) = self.pods.get_mut(uid) {
             state.observed.taken_claim = taken;
         }
@@ -76,6 +62,49 @@ impl Driver {
     }
 }
 
+/// Returns a `ReadWriteOncePod` claim of the pod that another pod holds. A pod that is up never waits.
+fn taken_claim<'a>(
+    state: &PodState,
+    pods: impl Iterator<Item = &'a PodState>,
+    references: &References,
+) -> Option<String> {
+    if is_up(state) {
+        return None;
+    }
+    let namespace = &state.identity.namespace;
+    let is_exclusive =
+        |claim: &String| persistent::bound_volume(references, namespace, claim).is_some_and(is_for_one_pod);
+    let wanted: BTreeSet<String> = claims_of(state).filter(is_exclusive).collect();
+    let first = wanted.first()?;
+    pods.filter(|other| other.identity.namespace == *namespace && holds_claims_against(other, state))
+        .find_map(|holder| match holder.pod {
+            Some(_) => claims_of(holder).find(|claim| wanted.contains(claim)),
+            // A deleted pod without object may name any claim.
+            None => (!holder.is_assigned).then(|| first.clone()),
+        })
+}
+
+/// Returns true if `waiter` must leave common claims to `holder`. A pod holds all its claims from the decision on its first sandbox
+/// until it has finished. The journal has both, so the claims stay with the pod after a reboot.
+fn holds_claims_against(holder: &PodState, waiter: &PodState) -> bool {
+    if !holder.is_assigned {
+        return is_up(holder);
+    }
+    if holder.observed.journal.finished.is_some() {
+        // An evicted pod runs during its grace period. A lost container can stay in the list for as long as its pod exists.
+        let mut containers = holder.observed.containers.iter();
+        return containers.any(|container| container.state == ContainerState::Running);
+    }
+    let has_begun = |state: &PodState| state.observed.journal.sandbox_attempts > 0;
+    // An earlier version can have started both. They must not wait for each other.
+    is_up(holder) || (has_begun(holder) && (!has_begun(waiter) || holder.identity.uid < waiter.identity.uid))
+}
+
+fn claims_of(state: &PodState) -> impl Iterator<Item = String> {
+    let volumes = state.pod.iter().flat_map(|pod| &spec_of(pod).volumes);
+    volumes.filter_map(|volume| persistent::claim_name(&state.identity.name, volume))
+}
+
 fn is_for_one_pod(volume: &PersistentVolume) -> bool {
     let mut modes = volume.spec.iter().flat_map(|spec| &spec.access_modes);
     modes.any(|mode| mode == "ReadWriteOncePod")
@@ -90,15 +119,11 @@ fn is_up(state: &PodState) -> bool {
 /// Returns true if the pod names the volume's claim. A pod without object may name any claim of its namespace.
 fn may_use(state: &PodState, volume: &PersistentVolume) -> bool {
     let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
-    let (Some(pod), Some(claim)) = (&state.pod, claim) else {
+    let (Some(_), Some(claim)) = (&state.pod, claim) else {
         let namespace = &state.identity.namespace;
         return !state.is_assigned && claim.is_none_or(|claim| namespace.is_empty() || claim.namespace == *namespace);
     };
-    let mut claims = spec_of(pod)
-        .volumes
-        .iter()
-        .filter_map(|volume| persistent::claim_name(&state.identity.name, volume));
-    state.identity.namespace == claim.namespace && claims.any(|name| name == claim.name)
+    state.identity.namespace == claim.namespace && claims_of(state).any(|name| name == claim.name)
 }
 
 /// Removes the directory, then reports it. Repeats both until they succeed.
@@ -129,5 +154,103 @@ async fn remove(layout: Layout, cluster: Cluster, volume: Arc<PersistentVolume>)
         tracing::info!(error = crate::error_chain(&error), "cannot report a removed volume");
         tokio::time::sleep(retry_delay(failures)).await;
         failures += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::journal::Finish;
+    use crate::runtime::fake::FakeRuntime;
+    use crate::runtime::{ContainerConfig, Runtime as _, SandboxConfig};
+    use serde_json::json;
+    use trireme_proto::json::decode_value;
+
+    const ONE_POD: &str = "ReadWriteOncePod";
+
+    fn pod(uid: &str, claim: &str) -> PodState {
+        let object = json!({"spec": {"volumes": [{"persistentVolumeClaim": {"claimName": claim}}]}});
+        let mut state = PodState::new(crate::runtime::PodIdentity::default());
+        uid.clone_into(&mut state.identity.uid);
+        state.pod = Some(Arc::new(decode_value(&object).unwrap().value));
+        state.is_assigned = true;
+        state
+    }
+
+    async fn running(uid: &str, claim: &str) -> PodState {
+        let (runtime, sandbox) = (FakeRuntime::with_images(&["shop/web:1"]), SandboxConfig::default());
+        let container = ContainerConfig {
+            image: "shop/web:1".to_owned(),
+            ..ContainerConfig::default()
+        };
+        let id = runtime.run_sandbox(&sandbox).await.unwrap();
+        let id = runtime.create_container(&id, &sandbox, &container).await.unwrap();
+        runtime.start_container(&id).await.unwrap();
+        let mut state = pod(uid, claim);
+        state.observed.containers = runtime.inventory().await.unwrap().containers;
+        state.observed.journal.sandbox_attempts = 1;
+        state
+    }
+
+    /// Returns the uids of the pods that wait for the claim `data`.
+    fn waiting(pods: &[PodState], mode: &str) -> String {
+        let volume = json!({"spec": {"claimRef": {"name": "data"}, "accessModes": [mode]}});
+        let mut references = References::default();
+        references
+            .volumes
+            .insert("disk".to_owned(), decode_value(&volume).unwrap().value);
+        let waits = |state: &&PodState| taken_claim(state, pods.iter(), &references).is_some();
+        pods.iter()
+            .filter(waits)
+            .map(|state| state.identity.uid.as_str())
+            .collect()
+    }
+
+    #[test]
+    fn the_journal_decides_while_no_pod_runs() {
+        let mut pods = [pod("a", "data"), pod("b", "data")];
+        assert_eq!(waiting(&pods, ONE_POD), "");
+        pods[1].observed.journal.sandbox_attempts = 1;
+        assert_eq!(waiting(&pods, ONE_POD), "a");
+        assert_eq!(waiting(&pods, "ReadWriteOnce"), "");
+        pods[0].observed.journal.sandbox_attempts = 1;
+        assert_eq!(waiting(&pods, ONE_POD), "b");
+        pods[0].identity.namespace = "other".to_owned();
+        assert_eq!(waiting(&pods, ONE_POD), "");
+    }
+
+    #[tokio::test]
+    async fn a_running_pod_never_waits() {
+        let mut pods = [running("a", "data").await, running("b", "data").await];
+        assert_eq!(waiting(&pods, ONE_POD), "");
+        pods[0].observed.containers.clear();
+        pods[1].observed.journal.sandbox_attempts = 0;
+        assert_eq!(waiting(&pods, ONE_POD), "a", "also without its journal");
+    }
+
+    #[tokio::test]
+    async fn a_finished_pod_holds_its_claim_only_while_it_runs() {
+        let mut pods = [running("a", "data").await, pod("b", "data")];
+        pods[0].observed.journal.finished = Some(Finish {
+            succeeded: false,
+            reason: String::new(),
+            message: String::new(),
+        });
+        assert_eq!(waiting(&pods, ONE_POD), "b");
+        for ended in [ContainerState::Exited, ContainerState::Lost] {
+            pods[0].observed.containers[0].state = ended;
+            assert_eq!(waiting(&pods, ONE_POD), "");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_deleted_pod_without_object_holds_all_claims_while_it_runs() {
+        let mut pods = [running("a", "other").await, pod("b", "data")];
+        pods[0].is_assigned = false;
+        assert_eq!(waiting(&pods, ONE_POD), "");
+        pods[0].pod = None;
+        assert_eq!(waiting(&pods, ONE_POD), "b");
+        pods[0].observed.containers.clear();
+        assert_eq!(waiting(&pods, ONE_POD), "");
     }
 }
