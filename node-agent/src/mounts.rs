@@ -16,45 +16,21 @@ const MOUNTINFO_PATH: usize = 4;
 /// # Errors
 /// Fails if something is still mounted. Do not delete the directory then.
 pub(crate) fn unmount_below(directory: &Path) -> io::Result<()> {
-    unmount_except(directory, &[])
-}
-
-/// Does the same, but leaves the mounts at and below `kept`.
-pub(crate) fn unmount_except(directory: &Path, kept: &[&Path]) -> io::Result<()> {
     let directory = match directory.canonicalize() {
         Ok(directory) => directory,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
     };
-    let kept: Vec<PathBuf> = kept.iter().filter_map(|kept| kept.canonicalize().ok()).collect();
-    let is_wanted = |path: &PathBuf| {
-        path.starts_with(&directory) && *path != directory && !kept.iter().any(|kept| path.starts_with(kept))
-    };
+    let is_wanted = |path: &PathBuf| is_below(path, &directory);
     let mut table = std::fs::read(MOUNTINFO)?;
-    // Only the top of a stack of mounts can be made private, so each pass removes one layer.
-    loop {
-        let shared: BTreeSet<PathBuf> = shared_with_host(&table, &directory)
-            .into_iter()
-            .filter(is_wanted)
-            .collect();
-        let mut detached: Option<&Path> = None;
-        for path in &shared {
-            if detached.is_none_or(|parent| !path.starts_with(parent)) {
-                // A mount further up can cover it.
-                let mut places = path.ancestors().take_while(|place| is_wanted(&place.to_path_buf()));
-                detached = places.find(|place| detach_alone(place).is_ok()).or(detached);
-            }
-        }
-        if detached.is_none() {
-            break;
-        }
+    while detach_shared_layer(&table, &directory) {
         table = std::fs::read(MOUNTINFO)?;
     }
     let mut outcome = Ok(());
     for path in mount_points(&table).into_iter().filter(is_wanted).rev() {
         outcome = detach(&path).map_err(|error| (path, error)).and(outcome);
     }
-    match (below(&directory)?.into_iter().find(is_wanted), outcome) {
+    match (below(&directory)?.first(), outcome) {
         (None, _) => Ok(()),
         (Some(_), Err((path, error))) => {
             let message = format!("cannot unmount {}: {error}", path.display());
@@ -65,6 +41,25 @@ pub(crate) fn unmount_except(directory: &Path, kept: &[&Path]) -> io::Result<()>
             Err(io::Error::new(io::ErrorKind::ResourceBusy, message))
         }
     }
+}
+
+fn is_below(path: &Path, directory: &Path) -> bool {
+    path.starts_with(directory) && path != directory
+}
+
+/// Detaches one layer of the mounts that `directory` shares with the host: only the top of a stack of mounts can be made private.
+/// Returns true if it has detached any.
+fn detach_shared_layer(mountinfo: &[u8], directory: &Path) -> bool {
+    let shared: BTreeSet<PathBuf> = shared_with_host(mountinfo, directory).into_iter().collect();
+    let mut detached: Option<&Path> = None;
+    for path in &shared {
+        if detached.is_none_or(|parent| !path.starts_with(parent)) {
+            // A mount further up can cover it.
+            let mut places = path.ancestors().take_while(|place| is_below(place, directory));
+            detached = places.find(|place| detach_alone(place).is_ok()).or(detached);
+        }
+    }
+    detached.is_some()
 }
 
 /// Removes a mount, and those within it, from its directory. Processes that use it keep it.
@@ -133,8 +128,18 @@ pub(crate) fn is_mount_point(path: &Path) -> io::Result<bool> {
 
 /// Returns the nearest mount point at or above a path without links.
 pub(crate) fn holder_of(path: &Path) -> io::Result<PathBuf> {
-    let all = mount_points(&std::fs::read(MOUNTINFO)?).into_iter();
-    Ok(all.filter(|point| path.starts_with(point)).max().unwrap_or_default())
+    let table = std::fs::read(MOUNTINFO)?;
+    Ok(holder_line(&table, path).and_then(mount_point).unwrap_or_default())
+}
+
+/// Returns the table's line for the nearest mount at or above a path.
+fn holder_line<'a>(mountinfo: &'a [u8], path: &Path) -> Option<&'a [u8]> {
+    let holders = mountinfo.split(|byte| *byte == b'\n').filter_map(|line| {
+        let point = mount_point(line)?;
+        path.starts_with(&point).then(|| (point.components().count(), line))
+    });
+    // Of two mounts at one place, the later one is visible.
+    holders.max_by_key(|(depth, _)| *depth).map(|(_, line)| line)
 }
 
 /// Returns true if a directory is on another file system than its parent.
@@ -167,15 +172,7 @@ pub(crate) fn make_shared(directory: &Path) -> io::Result<()> {
 
 /// Returns true if the mount that a path is on is shared, by the text of `/proc/self/mountinfo`.
 fn is_shared(mountinfo: &[u8], path: &Path) -> bool {
-    let lines = mountinfo.split(|byte| *byte == b'\n');
-    let holders = lines.filter_map(|line| {
-        let (point, is_shared) = (mount_point(line)?, peer_group(line).is_some());
-        path.starts_with(&point)
-            .then(|| (point.components().count(), is_shared))
-    });
-    // Of two mounts at one place, the later one is visible.
-    let nearest = holders.max_by_key(|(depth, _)| *depth);
-    nearest.is_some_and(|(_, is_shared)| is_shared)
+    holder_line(mountinfo, path).and_then(peer_group).is_some()
 }
 
 /// Removes what is mounted at this path.
@@ -193,7 +190,7 @@ pub(crate) fn unmount(path: &Path) -> io::Result<()> {
 /// Fails if the kernel's table cannot be read.
 pub fn below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = mount_points(&std::fs::read(MOUNTINFO)?);
-    paths.retain(|path| path.starts_with(directory) && path != directory);
+    paths.retain(|path| is_below(path, directory));
     Ok(paths)
 }
 

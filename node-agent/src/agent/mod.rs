@@ -22,7 +22,7 @@ use crate::image::provider::{CredentialProviders, ProviderError};
 use crate::image::pull_records::PullRecords;
 use crate::journal::JournalStore;
 use crate::limits;
-use crate::mounts::unmount_below;
+use crate::mounts::{unmount, unmount_below};
 use crate::network::local::SharedLocalPods;
 use crate::network::pods::{PluginDirectories, PodNetwork};
 use crate::network::state::SharedNetwork;
@@ -562,6 +562,7 @@ async fn import_operator_images(config: &AgentConfig, layout: &Layout, runtime: 
 }
 
 /// Stops all pods of this node, then its containerd and network. The agent must not be running.
+/// Disks of others stay mounted in the data directory, so a deletion must skip them.
 ///
 /// # Errors
 /// Fails if something is still running afterwards.
@@ -603,11 +604,19 @@ pub async fn teardown(config: &AgentConfig) -> Result<(), AgentError> {
             let _ = plugin_directories(config, &layout).uninstall();
         }
     }
-    // The caller may delete the data directory next. A disk for persistent volumes or images is the administrator's, and stays.
-    let unmounted = unmount_below(layout.kubelet().root());
-    unmounted
-        .and_then(|()| crate::mounts::unmount_except(layout.root(), &[&layout.volumes(), &layout.containerd()]))
-        .map_err(unusable)
+    unmount_own(&layout).map_err(unusable)
+}
+
+/// Unmounts the directories in which the agent makes mounts. Other mounts in the data directory are the administrator's, and stay.
+fn unmount_own(layout: &Layout) -> std::io::Result<()> {
+    for directory in [layout.kubelet().root(), &layout.pods(), &layout.image_checks()] {
+        unmount_below(directory)?;
+        // The agent may have mounted the directory on itself to share it. That would prevent its deletion.
+        if directory.parent() == Some(layout.root()) {
+            unmount(directory)?;
+        }
+    }
+    Ok(())
 }
 
 /// Removes all sandboxes in parallel. Continues after a failure.
@@ -655,6 +664,33 @@ mod tests {
             }
             drop(lock);
         }
+    }
+
+    #[test]
+    fn a_teardown_leaves_the_disks_of_others() {
+        if !nix::unistd::geteuid().is_root() {
+            eprintln!("NOT TESTED: mounting needs root");
+            return;
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().canonicalize().unwrap();
+        let script = "for place in containerd volumes other other/disk pods kubelet kubelet/a image-checks/a; do
+            mkdir -p $place; mount -t tmpfs disk $place; mount --make-shared $place; done
+            mkdir -p pods/uid/volume; mount --rbind other pods/uid/volume";
+        let status = std::process::Command::new("sh")
+            .args(["-ec", script])
+            .current_dir(&root)
+            .status();
+        let unmounted = unmount_own(&Layout::new(root.clone()));
+        let mut left = crate::mounts::below(&root).unwrap();
+        unmount_below(&root).unwrap();
+        unmounted.unwrap();
+        assert!(status.unwrap().success());
+        left.sort();
+        assert_eq!(
+            left,
+            ["containerd", "other", "other/disk", "volumes"].map(|name| root.join(name))
+        );
     }
 
     #[test]

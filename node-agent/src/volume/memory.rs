@@ -118,8 +118,6 @@ mod tests {
         assert_eq!(std::fs::read_to_string(place.join("file")).unwrap(), "kept");
         let full = std::fs::write(place.join("large"), vec![1; 2 << 20]).unwrap_err();
         assert_eq!(full.kind(), io::ErrorKind::StorageFull);
-        crate::mounts::unmount_except(directory.path(), &[&directory.path().join("absent"), &place]).unwrap();
-        assert!(place.join("file").exists());
         unmount_below(directory.path()).unwrap();
         assert!(!place.join("file").exists());
     }
