@@ -42,7 +42,8 @@ pub(crate) async fn answer(
     let mut review = prepared(identity, namespace, review)?;
     // Other servers let their callers in by this answer.
     tokens.catch_up_if_outdated().await?;
-    identity.credentials().confirm_if_old()?;
+    identity.credentials().require_valid()?;
+    may_ask(identity, &*review, namespace)?;
     if let Some(review) = review.downcast_mut::<TokenReview>() {
         tokens.review(review).await?;
     } else {
@@ -55,8 +56,6 @@ pub(crate) async fn answer(
 fn prepared(identity: &Identity, namespace: &str, review: Decoded) -> Result<Box<dyn Object>, ApiError> {
     let mut review = review.into_object();
     let info = review.info();
-    // A binding in a namespace grants no review of the whole cluster.
-    let namespace = if info.namespaced { namespace } else { "" };
     may_ask(identity, &*review, namespace)?;
     if info.namespaced {
         place(&mut *review, namespace)?;
@@ -73,6 +72,8 @@ fn prepared(identity: &Identity, namespace: &str, review: Decoded) -> Result<Box
 
 fn may_ask(identity: &Identity, review: &dyn Object, namespace: &str) -> Result<(), ApiError> {
     let info = review.info();
+    // A binding in a namespace grants no review of the whole cluster.
+    let namespace = if info.namespaced { namespace } else { "" };
     let access = Access {
         verb: Verb::Create.as_str(),
         group: info.group,

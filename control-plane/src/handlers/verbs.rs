@@ -159,6 +159,8 @@ async fn run_write<T>(
     require_stored(permit.request())?;
     let _turn = working_memory::turn(Stage::Body, permit.identity(), decoded_bytes).await?;
     let _seat = registry.acquire_seat(permit, body_bytes).await?;
+    // The caller can have withheld its body, or filled its own queue.
+    permit.identity().credentials().require_valid()?;
     large_objects::run(body_bytes, write).await
 }
 

@@ -29,6 +29,8 @@ impl Registry {
         options: &DeleteOptions,
     ) -> Result<ObjectList, ApiError> {
         options.check()?;
+        // The caller can have withheld its options. A later check would stop a pod that deletes itself among others.
+        permit.identity().credentials().require_valid()?;
         let mut list = self.begin_list(permit, Verb::DeleteCollection, ops, request, RetainedSlices::Nothing)?;
         while list.end().is_none() {
             let objects = list.next().await?;

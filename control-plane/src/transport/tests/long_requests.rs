@@ -48,7 +48,7 @@ async fn open_path(server: &TestServer, target: &str, headers: &str, code: u16) 
     stream
 }
 
-async fn expect_head(stream: &mut TlsStream<TcpStream>, target: &str, code: u16) {
+pub(super) async fn expect_head(stream: &mut TlsStream<TcpStream>, target: &str, code: u16) {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.expect("a response"));
@@ -203,6 +203,7 @@ async fn withhold(server: &TestServer, token: &str, line: &str, media_type: &str
 async fn a_revoked_token_does_not_get_its_successor() {
     const ACCOUNTS: &str = "/api/v1/namespaces/shop/serviceaccounts";
     const SECRETS: &str = "/api/v1/namespaces/shop/secrets";
+    const CONFIG_MAPS: &str = "/api/v1/namespaces/shop/configmaps";
     let named = |name: &str| json!({"metadata": {"name": name}});
     for by_key in [true, false] {
         let server = cluster().await;
@@ -210,11 +211,14 @@ async fn a_revoked_token_does_not_get_its_successor() {
             "subjects": [{"kind": "ServiceAccount", "name": "robot"}]});
         as_admin(&server, &format!("POST {BINDINGS}"), &binding).await;
         let token = token_of(&server, "shop", "robot", json!({})).await;
+        as_admin(&server, &format!("POST {CONFIG_MAPS}"), &named("kept")).await;
         let thief = Caller::with_token(&token);
         let watch = thief.send(&server, &format!("GET {SECRETS}?watch=1"), &json!({})).await;
         assert_eq!(watch.status(), 200);
         let withheld = [
             withhold(&server, &token, &format!("POST {ACCOUNTS}/robot/token"), "json").await,
+            withhold(&server, &token, &format!("DELETE {CONFIG_MAPS}/kept"), "json").await,
+            withhold(&server, &token, &format!("DELETE {CONFIG_MAPS}"), "json").await,
             withhold(
                 &server,
                 &token,
@@ -235,6 +239,7 @@ async fn a_revoked_token_does_not_get_its_successor() {
             stream.write_all(b"{}").await.expect("sent");
             expect_head(&mut stream, "the body", 401).await;
         }
+        as_admin(&server, &format!("GET {CONFIG_MAPS}/kept"), &json!({})).await;
         let events = timeout(PATIENCE, watch.into_body().collect())
             .await
             .expect("the watch ends");
