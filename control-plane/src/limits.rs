@@ -336,8 +336,14 @@ pub const VERIFIED_TOKENS_MAX: usize = 1_000;
 /// Longest of these tokens, in bytes. Decoded audiences take eight times their text.
 pub const VERIFIED_TOKEN_MAX_BYTES: usize = 2 << 10;
 
-/// Time between the publication of a new key for tokens and its first signature.
+/// Time in which a change of the keys of tokens reaches all servers.
 pub const TOKEN_KEY_LEAD: Duration = Duration::from_secs(10);
+
+/// Longest wait of a Secret for a new key of tokens. A key that starts later was made with a wrong clock, and signs at once.
+pub const TOKEN_KEY_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// Time for which a new Secret is held back until this server knows the revocations before it.
+pub const REVOCATIONS_WAIT: Duration = Duration::from_secs(5);
 
 /// Minimum time between two searches for a key that this server does not know.
 pub const TOKEN_KEY_SEARCH_PERIOD: Duration = Duration::from_secs(1);

@@ -20,8 +20,7 @@ use trireme_store::{
 };
 
 use super::{
-    Authorizer, Credentials, FieldManager, Identity, NodeName, PermissionEnd, RawRequest, RequestInfo, Role,
-    Subresource, Verb,
+    Authorizer, FieldManager, Identity, NodeName, PermissionEnd, RawRequest, RequestInfo, Role, Subresource, Verb,
     authorizer::{Priority, asks_about_itself},
     credentials::{expired, permission_lost},
     notes::{NODE_METRICS, RequestNotes},
@@ -185,10 +184,12 @@ impl Permit {
         }
     }
 
-    /// Returns the credentials if the request is about Secrets. They need a check before each use, because a Secret can hold the
-    /// token that replaces them.
-    pub(crate) fn credentials_for_secrets(&self) -> Option<&Credentials> {
-        is_kind(self.request_info()?.kind(), "", "secrets").then(|| self.identity.credentials())
+    /// Returns true if a revocable caller asks for Secrets. One of them can hold the token that replaces the caller's.
+    pub(crate) fn guards_secrets(&self) -> bool {
+        self.identity.role().is_revocable()
+            && self
+                .request_info()
+                .is_some_and(|info| is_kind(info.kind(), "", "secrets"))
     }
 
     /// Returns the moment of [`lost`](Self::lost) for a request with several parts that must end.
@@ -606,7 +607,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_withheld_message_needs_credentials_that_are_still_valid() {
-        let ended = Credentials::default().provided_that(|| false);
+        let ended = crate::auth::Credentials::default().provided_that(|| false);
         let peer = Peer::for_tests(Some(Subject::Admin));
         let raw = RawRequest {
             identity: &peer.identity().expect("known").clone().proven_by(ended),

@@ -158,6 +158,7 @@ impl From<TokenKeyError> for ApiError {
     fn from(error: TokenKeyError) -> Self {
         match error {
             TokenKeyError::Store(error) => error.into(),
+            TokenKeyError::TooEarly { .. } => Self::unavailable(error.to_string()),
             TokenKeyError::Crypto(_) => Self::internal("a key for tokens cannot be used").context(error),
         }
     }

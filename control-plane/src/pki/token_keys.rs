@@ -2,10 +2,14 @@
 //!
 //! They are stored in the cluster's store, so every server has them. Each is sealed with a key that is derived from a secret of
 //! the servers. One key signs, all verify. A new key is published [`TOKEN_KEY_LEAD`] before its first signature.
+//! After a revocation, it is the only key and signs at once, except for Secrets.
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, PoisonError, RwLock, Weak},
+    sync::{
+        Arc, PoisonError, RwLock, Weak,
+        atomic::{AtomicI64, Ordering},
+    },
 };
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -23,14 +27,14 @@ use tokio::{sync::Mutex, time::Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use trireme_logic::account_tokens::TokenClaims;
 use trireme_store::kv::{
-    Compare, CompareResult, CompareTarget, Consistency, KeyRange, KeyValue, Kv, KvError, Op, RangePages, Txn,
-    WatchRequest, Watcher,
+    Compare, CompareResult, CompareTarget, Consistency, KeyRange, KeyValue, Kv, KvError, Op, RangePages, RangeRequest,
+    Txn, WatchRequest, Watcher,
 };
 
 use crate::{
     environment::Environment,
     limits::{
-        ACCOUNT_TOKEN_MAX_BYTES, TOKEN_KEY_LEAD, TOKEN_KEY_RETRY_PAUSE, TOKEN_KEY_SEARCH_PERIOD,
+        ACCOUNT_TOKEN_MAX_BYTES, TOKEN_KEY_LEAD, TOKEN_KEY_RETRY_PAUSE, TOKEN_KEY_SEARCH_PERIOD, TOKEN_KEY_WAIT_MAX,
         VERIFIED_TOKEN_MAX_BYTES, VERIFIED_TOKENS_MAX,
     },
 };
@@ -47,6 +51,12 @@ pub enum TokenKeyError {
     /// A key cannot be made or used.
     #[error("the keys of service account tokens cannot be used: {0}")]
     Crypto(&'static str),
+    /// The token of a Secret must wait.
+    #[error("the new key of service account tokens may not have reached all servers; retry in {seconds} s")]
+    TooEarly {
+        /// Remaining time.
+        seconds: u64,
+    },
     /// The store returned an error.
     #[error(transparent)]
     Store(#[from] KvError),
@@ -120,8 +130,6 @@ struct KeyRing {
     keys: BTreeMap<String, SigningKey>,
     /// Revision at which they were read.
     revision: i64,
-    /// Time at which this server last saw a key disappear.
-    revoked_at: Option<Instant>,
 }
 
 /// Header of a token.
@@ -141,6 +149,8 @@ pub struct TokenKeys {
     verified: RwLock<BTreeMap<[u8; 32], Arc<TokenClaims>>>,
     /// Time of the last search for an unknown key.
     searched: Mutex<Option<Instant>>,
+    /// Revision up to which all revocations are signalled.
+    signalled: AtomicI64,
     _stop: DropGuard,
 }
 
@@ -165,6 +175,7 @@ impl TokenKeys {
             ring: RwLock::default(),
             verified: RwLock::default(),
             searched: Mutex::default(),
+            signalled: AtomicI64::new(0),
             _stop: stop.clone().drop_guard(),
         });
         let followed = Arc::downgrade(&keys);
@@ -207,6 +218,22 @@ impl TokenKeys {
         Ok(())
     }
 
+    /// Signals all revocations up to `revision`, which this replica must have applied. Unlike [`reach`](Self::reach), it opens no key
+    /// and keeps the verified tokens if there was none.
+    pub(crate) async fn signal_revocations(&self, revision: i64) -> Result<(), KvError> {
+        if revision <= self.signalled.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        // A revocation deletes all keys, so any of them shows it.
+        let id = self.current().keys.keys().next().cloned().unwrap_or_default();
+        let request = RangeRequest::latest(KeyRange::key(format!("{TOKEN_KEYS_PREFIX}{id}")));
+        if self.kv.range(request, Consistency::Serializable).await?.kvs.is_empty() {
+            self.reach(revision).await?;
+        }
+        self.signalled.fetch_max(revision, Ordering::Release);
+        Ok(())
+    }
+
     /// Uses keys that were read, unless a later read was faster. They could contain a key that is revoked by now.
     fn adopt(&self, mut ring: KeyRing) {
         // A token of a revoked key must not pass by memory once the new keys are visible.
@@ -215,13 +242,11 @@ impl TokenKeys {
         if ring.revision < present.revision {
             return;
         }
-        ring.revoked_at = present.revoked_at;
         for (id, old) in &present.keys {
             if let Some(kept) = ring.keys.get_mut(id) {
                 kept.revoked = old.revoked.clone();
             } else {
                 old.revoked.cancel();
-                ring.revoked_at = Some(Instant::now());
             }
         }
         *present = Arc::new(ring);
@@ -340,7 +365,7 @@ impl TokenKeys {
         self.read(Consistency::Linearizable).await?;
         let now = self.environment.timestamp().as_second();
         let lead = i64::try_from(TOKEN_KEY_LEAD.as_secs()).unwrap_or_default();
-        let signs_from = if revoke_older { now } else { now.saturating_add(lead) };
+        let signs_from = now.saturating_add(lead);
         // The token in a Secret never expires, so no key does.
         let older = if revoke_older {
             OlderKeys::Revoke
@@ -402,12 +427,13 @@ impl TokenKeys {
     pub async fn sign(&self, claims: &TokenClaims) -> Result<String, TokenKeyError> {
         self.ensure().await?;
         let ring = self.current();
-        // A revoked token could read the Secret at a server that does not know of the revocation yet.
-        if matches!(claims, TokenClaims::Stored(_)) && ring.revoked_at.is_some_and(|at| at.elapsed() < TOKEN_KEY_LEAD) {
-            return Err(TokenKeyError::Crypto("a revocation has not reached all servers yet"));
-        }
         let now = self.environment.timestamp().as_second();
         let (id, key) = ring.signer(now).ok_or(TokenKeyError::Crypto("there is no key"))?;
+        // A revoked token could read the Secret in a pod, through a server that does not know of the revocation yet.
+        let seconds = u64::try_from(key.signs_from.saturating_sub(now)).unwrap_or(0);
+        if matches!(claims, TokenClaims::Stored(_)) && (1..=TOKEN_KEY_WAIT_MAX.as_secs()).contains(&seconds) {
+            return Err(TokenKeyError::TooEarly { seconds });
+        }
         let header = Header {
             alg: ALGORITHM.to_owned(),
             kid: id.to_owned(),
@@ -532,7 +558,7 @@ impl std::fmt::Debug for TokenKeys {
 }
 
 impl KeyRing {
-    /// Returns the newest key that may sign already, or the oldest if a clock is behind.
+    /// Returns the newest key that may sign already, or else the oldest: after a revocation, or if a clock is behind.
     fn signer(&self, now: i64) -> Option<(&str, &SigningKey)> {
         let may_sign = self.keys.iter().filter(|(_, key)| key.signs_from <= now);
         let newest = may_sign.max_by_key(|(_, key)| key.signs_from);
@@ -646,8 +672,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_revocation_is_signalled_and_delays_the_tokens_of_secrets() {
-        let (_, environment) = testing::manual();
-        let keys = TokenKeys::start(Arc::new(LocalKv::new()), vec!["secret"], environment);
+        let (clock, environment) = testing::manual();
+        let kv = Arc::new(LocalKv::new());
+        let start = || TokenKeys::start(kv.clone(), vec!["secret"], environment.clone());
+        let keys = start();
         let (mut secret, mut account) = (Secret::default(), ServiceAccount::default());
         secret.metadata.get_or_insert_default();
         account.metadata.get_or_insert_default();
@@ -659,8 +687,12 @@ mod tests {
             assert_eq!(revoked.is_cancelled(), revoke_older);
             assert_eq!(keys.sign(&stored).await.is_err(), revoke_older);
         }
-        tokio::time::advance(TOKEN_KEY_LEAD).await;
+        let restarted = start().sign(&stored).await;
+        assert!(matches!(restarted, Err(TokenKeyError::TooEarly { seconds: 10 })));
+        clock.0.fetch_add(10, Ordering::SeqCst);
         keys.sign(&stored).await.expect("a token");
+        clock.0.fetch_sub(61, Ordering::SeqCst);
+        keys.sign(&stored).await.expect("a wrong clock delays nothing");
     }
 
     #[tokio::test]

@@ -138,6 +138,8 @@ impl Registry {
         let mut context = self.claim_context(ops, false).await?;
         let is_converted = ops.info().is_custom() && attempts.is_converted(permit);
         for _ in 0..limits::WRITE_ATTEMPTS_MAX {
+            // Dry runs, errors and writes that change nothing also show the object.
+            self.contact.confirm_secret(permit, reading.stored.revision()).await?;
             // Another write can have enlarged the object since the last attempt.
             let decoded_bytes = working_memory::object_bytes(ops, reading.stored.value(), Encoding::Protobuf);
             if decoded_bytes > 2 * counted_bytes {

@@ -1,6 +1,8 @@
 //! Refuses stale reads, ends watches and distrusts permits while this server's replica receives no updates.
 //!
 //! Clients then switch to another server. The limit is longer than an election.
+//!
+//! No Secret that is written after a revocation goes to the revoked caller: each read passes [`Contact::confirm_secret`].
 
 use std::sync::{
     Arc, OnceLock,
@@ -8,11 +10,11 @@ use std::sync::{
 };
 
 use futures::future::BoxFuture;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 use trireme_store::kv::{Freshness, Kv, Revision};
 
 use super::{ReadFrom, latest_revision, world_cache::WorldCache};
-use crate::{auth::Permit, pki::TokenKeys, status::ApiError};
+use crate::{auth::Permit, limits::REVOCATIONS_WAIT, pki::TokenKeys, status::ApiError};
 
 /// Contact of this server's replica with the leader.
 pub(crate) struct Contact {
@@ -96,10 +98,35 @@ impl Contact {
         self.catch_up().await?;
         if identity.identified_at() < self.caught_up.load(Ordering::Acquire) {
             permit.confirm()?;
-        } else if let Some(credentials) = permit.credentials_for_secrets() {
-            credentials.require_valid()?;
+        } else if permit.guards_secrets() {
+            identity.credentials().require_valid()?;
+        } else {
+            identity.credentials().require_key()?;
         }
         Ok(())
+    }
+
+    /// Checks a permit for Secrets against all revocations up to `written_at`, the revision of the newest Secret that was read.
+    ///
+    /// The replica shows a Secret before the caches show the revocation that precedes it. This asks no other server.
+    pub(crate) async fn confirm_secret(&self, permit: &Permit, written_at: Revision) -> Result<(), ApiError> {
+        if !permit.guards_secrets() {
+            return Ok(());
+        }
+        if let Some((world, keys)) = self.caches.get() {
+            let known = async {
+                world.wait_for(written_at).await?;
+                keys.signal_revocations(written_at).await.map_err(ApiError::from)
+            };
+            let late = |_| ApiError::unavailable("this server does not know the latest revocations yet; try again");
+            Box::pin(timeout(REVOCATIONS_WAIT, known)).await.map_err(late)??;
+        }
+        let identity = permit.identity();
+        if identity.identified_at() < written_at {
+            permit.confirm()
+        } else {
+            identity.credentials().require_valid()
+        }
     }
 
     /// Fails if the replica has been outdated at any time after `revision`. Unlike [`lost`](Self::lost), it notices a pause at once.

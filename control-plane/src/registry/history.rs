@@ -76,6 +76,7 @@ impl Registry {
             // Neither a conversion webhook nor the search for deletions may hold a seat.
             drop(seat);
             if let Some(found) = response.kvs.first() {
+                self.contact.confirm_secret(permit, found.mod_revision).await?;
                 page.room.extend(self.room_for(permit.requester(0), found.value.len())?);
                 let stored = Stored::new(ops, key.clone(), found.value.clone(), found.mod_revision);
                 self.convert(ops, &[&stored]).await?;

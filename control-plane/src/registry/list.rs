@@ -38,7 +38,7 @@ pub struct ListEnd {
 /// A list that is read slice by slice. All slices have the same revision.
 pub struct ObjectList {
     registry: Arc<Registry>,
-    /// The caller's permit, until the first slice has fixed the revision.
+    /// The caller's permit, until the first slice has fixed the revision. That for Secrets is checked for each slice.
     unconfirmed: Option<Permit>,
     admission: ListAdmission,
     progress: Progress,
@@ -215,7 +215,12 @@ impl ObjectList {
         };
         if let Some(permit) = &self.unconfirmed {
             self.registry.contact.confirm(permit).await?;
-            self.unconfirmed = None;
+            if permit.guards_secrets() {
+                let written_at = self.progress.newest_write();
+                self.registry.contact.confirm_secret(permit, written_at).await?;
+            } else {
+                self.unconfirmed = None;
+            }
         }
         let items = self.progress.take_items();
         self.newest_bytes = self.progress.take_bytes();

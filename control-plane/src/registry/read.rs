@@ -167,6 +167,7 @@ impl Registry {
         let found = self.read_one(ops, key, from.consistency()).await?;
         self.contact.confirm(permit).await?;
         let found = found.ok_or_else(|| ApiError::not_found(ops.info(), &key.name))?;
+        self.contact.confirm_secret(permit, found.revision()).await?;
         self.convert(ops, &[&found]).await?;
         Ok(found)
     }
@@ -417,6 +418,11 @@ impl Progress {
     /// Takes the items out.
     pub(super) fn take_items(&mut self) -> Vec<Stored> {
         std::mem::take(&mut self.items)
+    }
+
+    /// Returns the revision of the newest object that is not taken yet; 0 if there is none.
+    pub(super) fn newest_write(&self) -> Revision {
+        self.items.iter().map(Stored::revision).max().unwrap_or(0)
     }
 
     /// Takes the size of the items out, in bytes.

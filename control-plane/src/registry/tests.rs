@@ -21,6 +21,7 @@ mod policies;
 mod priorities;
 mod quotas;
 mod requests;
+mod revoking;
 mod round_trips;
 mod updating;
 mod versions;

@@ -26,7 +26,7 @@ use super::{
     watch_object::WatchObject,
 };
 use crate::{
-    auth::{Credentials, Permit, Subresource, Verb},
+    auth::{Permit, Subresource, Verb},
     limits::{self, CONVERTED_EVENTS_CONCURRENT},
     status::ApiError,
 };
@@ -94,8 +94,8 @@ pub struct ObjectWatch {
     permission_lost: BoxFuture<'static, ApiError>,
     /// Revision at which a revocable permission was confirmed. Missed changes would reach the watch before their revocation does.
     confirmed_at: Option<(Arc<Contact>, Revision)>,
-    /// Credentials that are checked before each batch of events.
-    credentials: Option<Credentials>,
+    /// Permit of a watch of Secrets, and the revision of the newest Secret for which it was confirmed.
+    secrets_permit: Option<(Box<Permit>, Revision)>,
 }
 
 impl Registry {
@@ -143,7 +143,7 @@ impl Registry {
         self.contact.confirm(permit).await?;
         Ok(ObjectWatch {
             confirmed_at,
-            credentials: permit.credentials_for_secrets().cloned(),
+            secrets_permit: permit.guards_secrets().then(|| (Box::new(permit.clone()), 0)),
             present,
             converter: has_converter(ops.info()).then(|| Arc::clone(self)),
             unconverted: VecDeque::new(),
@@ -231,6 +231,7 @@ impl ObjectWatch {
     /// `Forbidden` or `Unauthorized` if the caller may not watch any more. The watch has then ended.
     pub async fn next(&mut self) -> Result<WatchChange, ApiError> {
         loop {
+            self.confirm_next_secret().await?;
             if let Some(change) = self.pending.pop_front() {
                 return Ok(change);
             }
@@ -261,9 +262,6 @@ impl ObjectWatch {
             if let Some((contact, revision)) = &self.confirmed_at {
                 contact.check_current_since(*revision)?;
             }
-            if let Some(credentials) = self.credentials.as_ref().filter(|_| !batch.events.is_empty()) {
-                credentials.require_valid()?;
-            }
             for event in &batch.events {
                 let Some(shared) = self.shared_events.share(self.ops, event) else {
                     continue;
@@ -278,6 +276,20 @@ impl ObjectWatch {
             self.position = self.position.max(batch.progress);
             self.count_waiting()?;
         }
+    }
+
+    /// Checks that the caller may get the next Secret. If the caller drops this future, no event is lost.
+    async fn confirm_next_secret(&mut self) -> Result<(), ApiError> {
+        if let Some((permit, confirmed)) = &mut self.secrets_permit
+            && let Some((contact, _)) = &self.confirmed_at
+            && let Some(WatchChange::Added(next) | WatchChange::Modified(next) | WatchChange::Deleted(next)) =
+                self.pending.front()
+            && next.revision() > *confirmed
+        {
+            contact.confirm_secret(permit, next.revision()).await?;
+            *confirmed = next.revision();
+        }
+        Ok(())
     }
 
     /// Counts the events that wait now, instead of the former ones.

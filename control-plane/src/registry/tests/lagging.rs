@@ -2,8 +2,14 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use futures::FutureExt;
+use serde_json::{from_value, json};
 use tokio::sync::watch;
-use trireme_proto::api::{authentication::v1::UserInfo, core::v1::Namespace};
+use trireme_proto::api::{
+    authentication::v1::{TokenReview, UserInfo},
+    core::v1::Namespace,
+    rbac::v1::{ClusterRole, ClusterRoleBinding},
+};
 use trireme_store::kv::{
     Consistency, Freshness, HashKv, KvError, Leadership, RangeRequest, RangeResponse, Revision, Txn, TxnResponse,
     WatchBatch, WatchRequest, Watcher,
@@ -15,7 +21,8 @@ use super::{
 };
 use crate::{
     admission::admit::{AdmissionContext, QuotaState},
-    auth::Credentials,
+    auth::{AuthenticationConfig, Authenticators, Credentials},
+    handlers::{AccountTokens, answer_review},
     pki::TokenKeys,
     registry::{DeleteOptions, ReportOutcome, world_cache::WorldCache},
 };
@@ -394,6 +401,68 @@ async fn a_write_on_a_returning_server_waits_for_the_keys_of_tokens() {
         let refused = pair.behind.contact().confirm(&permit).await;
         assert_eq!(refused.expect_err("refused").reason(), Reason::Unauthorized);
     }
+}
+
+#[tokio::test]
+async fn a_secret_waits_for_the_revocation_of_keys_before_it() {
+    let pair = Pair::new().await;
+    let start = |kv: Arc<dyn Kv>| TokenKeys::start(kv, vec!["secret"], pair.behind.environment().clone());
+    let (current, behind) = (start(pair.current.kv.clone()), start(pair.lag.clone()));
+    let (world, contact) = (WorldCache::new(), pair.behind.contact());
+    tokio::spawn(world.clone().follow(pair.current.kv.clone()));
+    contact.set_caches(world, behind.clone());
+    behind.ensure().await.expect("created");
+    let old = behind.public_keys()["keys"][0].clone();
+    let has_old = move || behind.public_keys()["keys"].as_array().expect("keys").contains(&old);
+    let permit = revoking::secrets_permit(Verb::Get, "successor", &Credentials::default().provided_that(has_old));
+    for revoke_older in [false, true] {
+        pair.freeze();
+        current.rotate(revoke_older).await.expect("rotated");
+        pair.freeze();
+        let refusal = contact.confirm_secret(&permit, pair.current.revision()).await.err();
+        assert_eq!(
+            refusal.map(|error| error.reason()),
+            revoke_older.then_some(Reason::Unauthorized)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_returning_server_answers_no_review_after_its_binding_is_deleted() {
+    const RBAC: &str = "rbac.authorization.k8s.io";
+    let pair = Pair::new().await;
+    let rule = json!({"apiGroups": ["*"], "resources": ["tokenreviews"], "verbs": ["create"]});
+    let role = from_value::<ClusterRole>(json!({"metadata": {"name": "ask"}, "rules": [rule]}));
+    let binding = from_value::<ClusterRoleBinding>(json!({"metadata": {"name": "ask"},
+        "roleRef": {"kind": "ClusterRole", "name": "ask"}, "subjects": [{"kind": "User", "name": "ann"}]}));
+    pair.current.create(role.expect("a role")).await.expect("created");
+    pair.current.create(binding.expect("a binding")).await.expect("created");
+    let (world, environment) = (WorldCache::new(), pair.behind.environment());
+    tokio::spawn(world.clone().follow(pair.current.kv.clone()));
+    world.wait_for(pair.current.revision()).await.expect("reached");
+    let keys = TokenKeys::start(pair.lag.clone(), vec!["secret"], environment.clone());
+    let authenticators = Authenticators::new(AuthenticationConfig::default()).expect("none");
+    let tokens = AccountTokens::new(pair.lag.clone(), world, (keys, authenticators), &pair.behind);
+    let ann = node_permit("n1").identity().acting_as(UserInfo {
+        username: "ann".to_owned(),
+        ..UserInfo::default()
+    });
+    let ann = ann.authorized_by(tokens.authorizer().clone());
+    let review = from_value::<TokenReview>(json!({"spec": {"token": "a"}})).expect("a review");
+
+    pair.lag
+        .contact
+        .send_replace(Some(current_since(pair.current.revision() + 1)));
+    let review = Decoded::internal(Box::new(review));
+    let mut answer = Box::pin(answer_review(&ann, "", review, &tokens, environment.now()));
+    assert!(answer.as_mut().now_or_never().is_none());
+    let (ops, key) = (ops_of(RBAC, "clusterrolebindings"), ObjectKey::new("", "ask"));
+    let registry = &pair.current.registry;
+    registry
+        .delete(&system(), ops, &key, &DeleteOptions::default())
+        .await
+        .expect("deleted");
+    assert_eq!(reason(answer.await.map(drop)), Reason::Forbidden);
 }
 
 /// Returns a user's permit for the ConfigMaps of `default`.
