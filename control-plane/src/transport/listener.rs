@@ -418,6 +418,10 @@ async fn serve_connection(
         () = distrust => {
             tracing::info!(%address, "closing connection: the client certificate is not trusted any more");
             closing.cancel();
+            // A withheld request could get a certificate of the new authority. Only the writes that servers forward may end.
+            if shared.allowed != AllowedClients::ServersOnly {
+                return;
+            }
             served.await
         }
         outcome = served.as_mut() => outcome,

@@ -10,6 +10,7 @@ use trireme_proto::v1::JoinRole;
 use super::{
     attackers::Caller,
     joining::{make_token, params},
+    long_requests::expect_head,
     *,
 };
 use crate::pki::{Rotation, RotationStep, TrustedRoots, client_config_with};
@@ -122,4 +123,27 @@ async fn clients_follow_a_new_authority() {
     tokio::time::timeout(PATIENCE, refused)
         .await
         .expect("open connections end");
+}
+
+#[tokio::test]
+async fn a_withheld_request_ends_with_its_authority() {
+    let server = TestServer::start().await;
+    let mut stream = access::connect(&server, Some(&Profile::admin())).await;
+    let head = "POST /api/v1/namespaces HTTP/1.1\r\nhost: localhost\r\nexpect: 100-continue\r\n\
+                content-type: application/json\r\ncontent-length: 2\r\n\r\n";
+    stream.write_all(head.as_bytes()).await.expect("sent");
+    expect_head(&mut stream, "the head", 100).await;
+    let new = CertificateAuthority::create_next("test-cluster", server.environment.timestamp()).expect("a CA");
+    let rotation = Rotation {
+        step: RotationStep::Done,
+        old: server.authority.clone(),
+        new: Arc::new(new),
+    };
+    server
+        .authorities
+        .follow(&rotation.new, Some(&rotation))
+        .expect("followed");
+    // The connection can be closed already.
+    let _ = stream.write_all(b"{}").await;
+    stream.read_u8().await.expect_err("no response");
 }
