@@ -125,10 +125,9 @@ impl Write {
     #[must_use]
     pub fn object(&self) -> Option<&dyn Object> {
         match self {
-            Self::Create(object)
-            | Self::Update(object)
-            | Self::UpdateStatus(object)
-            | Self::UpdateOwnership(object) => Some(&**object),
+            Self::Create(object) | Self::Update(object) | Self::UpdateStatus(object) | Self::UpdateMetadata(object) => {
+                Some(&**object)
+            }
             _ => None,
         }
     }
@@ -137,7 +136,7 @@ impl Write {
     pub fn target(&self) -> (Action, &'static KindInfo, ObjectKey) {
         match self {
             Self::Create(object) => (Action::Create, object.info(), object.key()),
-            Self::Update(object) | Self::UpdateStatus(object) | Self::UpdateOwnership(object) => {
+            Self::Update(object) | Self::UpdateStatus(object) | Self::UpdateMetadata(object) => {
                 (Action::Update, object.info(), object.key())
             }
             Self::Scale { info, key, .. } => (Action::Update, info, key.clone()),
@@ -281,7 +280,7 @@ pub enum Write {
     UpdateStatus(Box<dyn Object>),
     /// Replaces only owner references and finalizers, unless the object changed since its `resourceVersion`. Works for
     /// all kinds, even if the world has only an excerpt of the object. It also sets labels, but removes none.
-    UpdateOwnership(Box<dyn Object>),
+    UpdateMetadata(Box<dyn Object>),
     /// Sets the number of replicas of an object through its `scale` subresource, unless the object changed since it was
     /// read. Works for all kinds, even if the world has only an excerpt of the object.
     Scale {

@@ -147,8 +147,8 @@ async fn write_one(registry: &Registry, permit: &Permit, write: Write) -> Result
             let changed = registry.update_status(permit, Decoded::internal(object), false).await?;
             Ok(changed.stored.revision())
         }
-        Write::UpdateOwnership(object) => {
-            let changed = registry.update_ownership(permit, &*object).await?;
+        Write::UpdateMetadata(object) => {
+            let changed = registry.update_metadata(permit, &*object).await?;
             Ok(changed.stored.revision())
         }
         Write::Scale {

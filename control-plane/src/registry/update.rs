@@ -106,7 +106,7 @@ impl Registry {
     ///
     /// # Errors
     /// As [`update`](Self::update).
-    pub async fn update_ownership(&self, permit: &Permit, wanted: &dyn Object) -> Result<Changed, ApiError> {
+    pub async fn update_metadata(&self, permit: &Permit, wanted: &dyn Object) -> Result<Changed, ApiError> {
         let (ops, key) = (wanted.ops(), wanted.key());
         permit.require(&[Verb::Update], ops.info(), Subresource::None, &key)?;
         let context = self.policies.around_change(permit, ops.info(), &key.namespace).await?;

@@ -38,7 +38,7 @@ fn follows(batch: &[Write], write: &Write) -> bool {
         | (Some(Write::Disrupt { .. }), Write::Disrupt { .. })
         | (Some(Write::Bind { .. }), Write::Bind { .. })
         | (Some(Write::UpdateStatus(_)), Write::UpdateStatus(_))
-        | (Some(Write::UpdateOwnership(_)), Write::UpdateOwnership(_)) => true,
+        | (Some(Write::UpdateMetadata(_)), Write::UpdateMetadata(_)) => true,
         _ => false,
     }
 }

@@ -47,7 +47,7 @@ pub fn effect_of(world: &World, write: Write, uid: String, now: Time) -> Result<
         Write::Create(object) => create(world, object, uid, now),
         Write::Update(object) => update(world, object, false).map(Some),
         Write::UpdateStatus(object) => update(world, object, true).map(Some),
-        Write::UpdateOwnership(object) => update_ownership(world, &*object).map(Some),
+        Write::UpdateMetadata(object) => update_metadata(world, &*object).map(Some),
         Write::Scale {
             info,
             key,
@@ -152,7 +152,7 @@ fn update(world: &World, mut object: Box<dyn Object>, is_status: bool) -> Result
     })
 }
 
-fn update_ownership(world: &World, wanted: &dyn Object) -> Result<Effect, Conflict> {
+fn update_metadata(world: &World, wanted: &dyn Object) -> Result<Effect, Conflict> {
     let stored = world.get_object(wanted.info(), &wanted.key()).ok_or(Conflict)?;
     let mut object = stored.clone_object();
     let (meta, wanted) = (object.metadata_mut(), wanted.metadata());

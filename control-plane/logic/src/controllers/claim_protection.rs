@@ -52,7 +52,7 @@ impl Controller for ClaimProtection {
         let changed = with_finalizer(claim, CLAIM_PROTECTION, is_kept);
         Outcome {
             writes: changed
-                .map(|changed| Write::UpdateOwnership(Box::new(changed)))
+                .map(|changed| Write::UpdateMetadata(Box::new(changed)))
                 .into_iter()
                 .collect(),
             ..Outcome::default()

@@ -195,7 +195,7 @@ fn end(world: &World, definition: &CustomResourceDefinition, now: Time, outcome:
         );
         match told.filter(|_| !is_last) {
             Some(told) => outcome.writes.push(told),
-            None => outcome.writes.push(Write::UpdateOwnership(Box::new(released))),
+            None => outcome.writes.push(Write::UpdateMetadata(Box::new(released))),
         }
         return;
     }

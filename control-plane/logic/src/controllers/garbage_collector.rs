@@ -253,7 +253,7 @@ fn hold(world: &World, dependent: &dyn Object) -> Option<Write> {
             owner.block_owner_deletion = Some(false);
         }
     }
-    (held.metadata() != dependent.metadata()).then_some(Write::UpdateOwnership(held))
+    (held.metadata() != dependent.metadata()).then_some(Write::UpdateMetadata(held))
 }
 
 /// Removes the reference from every dependent, then the owner's finalizer.
@@ -381,11 +381,11 @@ fn without_owners(object: &dyn Object, gone: impl Fn(&OwnerReference) -> bool) -
         .metadata_mut()
         .owner_references
         .retain(|reference| !gone(reference));
-    Write::UpdateOwnership(object)
+    Write::UpdateMetadata(object)
 }
 
 fn without_finalizer(object: &dyn Object, finalizer: &str) -> Write {
     let mut object = object.clone_object();
     object.metadata_mut().finalizers.retain(|name| name != finalizer);
-    Write::UpdateOwnership(object)
+    Write::UpdateMetadata(object)
 }

@@ -141,7 +141,7 @@ fn reclaim(world: &World, volume: &PersistentVolume) -> Outcome {
         let mut released = volume.clone();
         let finalizers = &mut released.metadata.get_or_insert_default().finalizers;
         finalizers.retain(|finalizer| finalizer != LOCAL_VOLUME_DIRECTORY);
-        outcome.writes.push(Write::UpdateOwnership(Box::new(released)));
+        outcome.writes.push(Write::UpdateMetadata(Box::new(released)));
     }
     outcome
 }

@@ -132,5 +132,5 @@ pub(super) fn release<K: Kind, O: Kind>(owner: &K, object: &O) -> Write {
 fn with_owners<O: Kind>(object: &O, change: impl FnOnce(&mut Vec<OwnerReference>)) -> Write {
     let mut object = object.clone_object();
     change(&mut object.metadata_mut().owner_references);
-    Write::UpdateOwnership(object)
+    Write::UpdateMetadata(object)
 }

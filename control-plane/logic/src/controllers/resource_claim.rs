@@ -205,7 +205,7 @@ fn settle(world: &World, claim: &ResourceClaim) -> Option<Write> {
         return None;
     }
     let changed = with_finalizer(claim, PROTECTION, status.allocation.is_some())?;
-    Some(Write::UpdateOwnership(Box::new(changed)))
+    Some(Write::UpdateMetadata(Box::new(changed)))
 }
 
 /// True if the pod uses no devices any more, and never will.

@@ -66,7 +66,7 @@ impl Controller for ServiceCidrController {
                 let mut changed = object.clone();
                 let finalizers = &mut changed.metadata.get_or_insert_default().finalizers;
                 finalizers.push(FINALIZER.to_owned());
-                Some(Write::UpdateOwnership(Box::new(changed)))
+                Some(Write::UpdateMetadata(Box::new(changed)))
             };
             outcome.writes.extend(write);
             return outcome;
@@ -86,7 +86,7 @@ impl Controller for ServiceCidrController {
         let mut released = object.clone();
         let finalizers = &mut released.metadata.get_or_insert_default().finalizers;
         finalizers.retain(|finalizer| finalizer != FINALIZER);
-        outcome.writes.push(Write::UpdateOwnership(Box::new(released)));
+        outcome.writes.push(Write::UpdateMetadata(Box::new(released)));
         outcome
     }
 }

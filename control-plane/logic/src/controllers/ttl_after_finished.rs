@@ -50,7 +50,7 @@ impl Controller for TtlAfterFinished {
         let finalizers = &mut held.metadata.get_or_insert_default().finalizers;
         let is_held = finalizers.iter().any(|finalizer| finalizer == FOREGROUND);
         finalizers.push(FOREGROUND.to_owned());
-        let hold = (!is_held).then(|| Write::UpdateOwnership(Box::new(held)));
+        let hold = (!is_held).then(|| Write::UpdateMetadata(Box::new(held)));
         let delete = Write::delete_any_version(job);
         Outcome {
             writes: hold.into_iter().chain([delete]).collect(),

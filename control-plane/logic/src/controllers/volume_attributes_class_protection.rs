@@ -65,7 +65,7 @@ impl Controller for VolumeAttributesClassProtection {
         let changed = with_finalizer(class, ATTRIBUTES_CLASS_PROTECTION, is_kept);
         Outcome {
             writes: changed
-                .map(|changed| Write::UpdateOwnership(Box::new(changed)))
+                .map(|changed| Write::UpdateMetadata(Box::new(changed)))
                 .into_iter()
                 .collect(),
             ..Outcome::default()

@@ -43,7 +43,7 @@ impl Controller for VolumeProtection {
         let changed = with_finalizer(volume, VOLUME_PROTECTION, is_kept);
         Outcome {
             writes: changed
-                .map(|changed| Write::UpdateOwnership(Box::new(changed)))
+                .map(|changed| Write::UpdateMetadata(Box::new(changed)))
                 .into_iter()
                 .collect(),
             ..Outcome::default()

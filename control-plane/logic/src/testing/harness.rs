@@ -522,7 +522,7 @@ impl Harness {
             ),
             Write::Create(_)
             | Write::UpdateStatus(_)
-            | Write::UpdateOwnership(_)
+            | Write::UpdateMetadata(_)
             | Write::Scale { .. }
             | Write::Bind { .. }
             | Write::Migrate(_) => {}

@@ -117,7 +117,7 @@ async fn a_local_volume_goes_when_its_own_node_has_removed_the_directory() {
         resource_version: String::new(),
         ..meta.clone()
     });
-    let unprotected = harness.registry.update_ownership(&system(), &volume).await;
+    let unprotected = harness.registry.update_metadata(&system(), &volume).await;
     unprotected.expect("its protection is removed");
     assert!(!release("n2", &meta.uid).await, "another node has no say");
     assert!(!release("n1", "another").await, "nor has the uid of an earlier volume");

@@ -51,7 +51,7 @@ async fn loops_change_and_delete_objects_in_the_version_in_which_they_are_stored
     // The garbage collector knows the object by the version that the world shows.
     let mut orphan = gate.clone_object();
     orphan.metadata_mut().owner_references.clear();
-    let changed = harness.registry.update_ownership(&system(), &*orphan).await;
+    let changed = harness.registry.update_metadata(&system(), &*orphan).await;
     changed.expect("changed");
     let read = read(&harness, older).await.expect("it is of this version");
     assert_eq!(

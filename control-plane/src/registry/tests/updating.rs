@@ -373,7 +373,7 @@ async fn ownership_is_all_that_is_taken_from_an_excerpt() {
         ..OwnerReference::default()
     };
     excerpt.metadata.as_mut().expect("present").owner_references = vec![owner.clone()];
-    let own = async |excerpt: &Pod| harness.registry.update_ownership(&system(), excerpt).await;
+    let own = async |excerpt: &Pod| harness.registry.update_metadata(&system(), excerpt).await;
     let owned: Pod = typed(&own(&excerpt).await.expect("owned").stored);
     let (before, after) = (whole.metadata.expect("present"), owned.metadata.expect("present"));
     assert_eq!(after.owner_references, [owner]);
@@ -459,7 +459,7 @@ async fn a_write_of_ownership_sets_labels_and_removes_none() {
     let mut pod: Pod = typed(&harness.create(mk_pod("web")).await.expect("created"));
     for key in ["a", "b"] {
         pod.metadata.as_mut().expect("present").labels = [(key.to_owned(), String::new())].into();
-        let changed = harness.registry.update_ownership(&system(), &pod).await;
+        let changed = harness.registry.update_metadata(&system(), &pod).await;
         pod = typed(&changed.expect("changed").stored);
     }
     assert_eq!(pod.metadata.expect("present").labels.len(), 2);

@@ -51,7 +51,7 @@ impl Cluster {
             for write in writes {
                 match write {
                     Write::UpdateStatus(object) => self.put(object),
-                    Write::UpdateOwnership(object) if object.metadata().finalizers.is_empty() => {
+                    Write::UpdateMetadata(object) if object.metadata().finalizers.is_empty() => {
                         self.remove(object.info(), object.key());
                     }
                     Write::Delete { info, key, .. } => self.remove(info, key),
@@ -146,5 +146,5 @@ fn a_definition_with_the_name_of_a_compiled_kind_deletes_no_objects() {
     definition.metadata.get_or_insert_default().finalizers = vec![FINALIZER.to_owned()];
     let mut outcome = Outcome::default();
     end(&cluster.world, &definition, at(1), &mut outcome);
-    assert!(matches!(outcome.writes[..], [Write::UpdateOwnership(_)]));
+    assert!(matches!(outcome.writes[..], [Write::UpdateMetadata(_)]));
 }

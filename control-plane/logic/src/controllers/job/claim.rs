@@ -95,7 +95,7 @@ fn adopt(job: &Job, pod: &Pod) -> Write {
     if !is_finished(pod) && !jobs::is_tracked(pod) {
         meta.finalizers.push(jobs::TRACKING_FINALIZER.to_owned());
     }
-    Write::UpdateOwnership(Box::new(adopted))
+    Write::UpdateMetadata(Box::new(adopted))
 }
 
 fn release(job: &Job, pod: &Pod) -> Write {
@@ -103,5 +103,5 @@ fn release(job: &Job, pod: &Pod) -> Write {
     let meta = released.metadata.get_or_insert_default();
     meta.owner_references
         .retain(|reference| reference.uid != owners::uid_of(job));
-    Write::UpdateOwnership(Box::new(released))
+    Write::UpdateMetadata(Box::new(released))
 }

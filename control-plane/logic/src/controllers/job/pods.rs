@@ -71,7 +71,7 @@ pub(super) fn replaces_only_failed(spec: &JobSpec) -> bool {
 
 /// Removes the finalizer from a pod.
 pub(super) fn untracked(pod: &Pod) -> Write {
-    Write::UpdateOwnership(Box::new(without_finalizer(pod)))
+    Write::UpdateMetadata(Box::new(without_finalizer(pod)))
 }
 
 /// Returns the pod without the finalizer.
@@ -87,5 +87,5 @@ pub(super) fn tracked(pod: &Pod) -> Write {
     let mut pod = pod.clone();
     let finalizers = &mut pod.metadata.get_or_insert_default().finalizers;
     finalizers.push(jobs::TRACKING_FINALIZER.to_owned());
-    Write::UpdateOwnership(Box::new(pod))
+    Write::UpdateMetadata(Box::new(pod))
 }

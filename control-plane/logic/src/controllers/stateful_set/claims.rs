@@ -136,7 +136,7 @@ pub(super) fn own(world: &World, set: &StatefulSet, pod: &Pod, ordinal: i64, is_
         (references != metadata_of(claim).owner_references).then(|| {
             let mut claim = claim.clone();
             claim.metadata.get_or_insert_default().owner_references = references;
-            Write::UpdateOwnership(Box::new(claim))
+            Write::UpdateMetadata(Box::new(claim))
         })
     });
     within_size(writes).collect()

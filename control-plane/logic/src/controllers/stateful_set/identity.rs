@@ -72,7 +72,7 @@ pub(super) fn restore_labels(set: &StatefulSet, pod: &Pod) -> Option<Write> {
     let labels = labels_of(&meta.name, ordinal_in(set, &meta.name)?);
     let mut pod = pod.clone();
     pod.metadata.get_or_insert_default().labels.extend(labels);
-    Some(Write::UpdateOwnership(Box::new(pod)))
+    Some(Write::UpdateMetadata(Box::new(pod)))
 }
 
 #[cfg(test)]
