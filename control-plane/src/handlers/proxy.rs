@@ -5,7 +5,7 @@
 
 use trireme_logic::{kind::Kind, object::ObjectKey};
 use trireme_proto::{
-    api::core::v1::{EndpointAddress, Endpoints, Node, Pod, Service},
+    api::core::v1::{EndpointAddress, Endpoints, Node, Service},
     v1::{DocumentAction, ProxyAction, StreamRequest, StreamTarget, stream_target::Action},
 };
 
@@ -240,17 +240,18 @@ impl Finder<'_> {
         }
     }
 
-    /// Returns the pod of an endpoint. As in Kubernetes, it must be in the service's namespace and have the address.
+    /// Returns the pod of an endpoint. As in Kubernetes, it must be in the service's namespace and have the address. The
+    /// reference's kind and uid do not count.
     async fn pod_behind(&self, service: &ObjectKey, address: &EndpointAddress) -> Result<Option<PodOnNode>, ApiError> {
         let Some(reference) = &address.target_ref else {
             return Ok(None);
         };
-        if reference.kind != Pod::INFO.kind || reference.namespace != service.namespace {
+        if reference.namespace != service.namespace {
             return Ok(None);
         }
         let key = ObjectKey::new(service.namespace.as_str(), reference.name.as_str());
         match PodOnNode::find(self.registry, &self.permit, Subresource::None, &key).await {
-            Ok(pod) if pod.uid() == reference.uid && pod.addresses().contains(&address.ip) => Ok(Some(pod)),
+            Ok(pod) if pod.addresses().contains(&address.ip) => Ok(Some(pod)),
             Ok(_) => Ok(None),
             Err(error) if matches!(error.reason(), Reason::NotFound | Reason::BadRequest) => Ok(None),
             Err(error) => Err(error),

@@ -129,11 +129,6 @@ impl PodOnNode {
         &self.node
     }
 
-    /// Returns the pod's uid.
-    pub(crate) fn uid(&self) -> &str {
-        &self.uid
-    }
-
     /// Returns the addresses in the pod's status.
     pub(crate) fn addresses(&self) -> &[String] {
         &self.addresses

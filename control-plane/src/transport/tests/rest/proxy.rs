@@ -323,9 +323,8 @@ async fn lists_count_with_the_size_of_their_encoding() {
 async fn a_slice_leads_only_to_the_pod_that_it_names() {
     let server = server_with_service().await;
     let admin = Http::admin(&server);
-    let uid = admin.get(&format!("{PODS}/web")).await.good().json()["metadata"]["uid"].clone();
     let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
-    let reference = json!({"kind": "Pod", "namespace": "default", "name": "web", "uid": uid});
+    let reference = json!({"namespace": "default", "name": "web"});
     for (reference, expected) in [(Value::Null, "no endpoints"), (reference, "port 9001")] {
         let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
             "metadata": {"generateName": "idle-", "labels": {"kubernetes.io/service-name": "idle"}},
