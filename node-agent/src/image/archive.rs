@@ -3,6 +3,7 @@
 //! Every blob is checked against its digest before use. Sizes and counts are limited before anything is read into
 //! memory (I9).
 
+use super::ambiguity::{self, Keys};
 use super::layer::{Content, Layer, decompressor, plain};
 use super::{Attributes, ImageError};
 use crate::limits;
@@ -12,6 +13,10 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
+
+const LAYOUT: &str = "oci-layout";
+const INDEX: &str = "index.json";
+const DOCKER_LIST: &str = "manifest.json";
 
 /// An open archive.
 #[derive(Debug)]
@@ -104,8 +109,15 @@ struct Platform {
 }
 
 #[derive(Deserialize)]
-struct Index {
-    manifests: Vec<Descriptor>,
+#[serde(rename_all = "camelCase")]
+struct Layout {
+    #[serde(default)]
+    image_layout_version: String,
+}
+
+#[derive(Deserialize)]
+struct Index<T = Descriptor> {
+    manifests: Vec<T>,
 }
 
 #[derive(Deserialize)]
@@ -173,20 +185,15 @@ impl Archive {
         let mut tar = tar::Archive::new(Headers(file, Budget::default()));
         let mut entries = BTreeMap::new();
         for entry in tar.entries_with_seek().map_err(ImageError::io("read", path))? {
-            let entry = entry.map_err(ImageError::io("read", path))?;
-            if !entry.header().entry_type().is_file() {
+            let mut entry = entry.map_err(ImageError::io("read", path))?;
+            let Some(name) = ambiguity::file_name(&mut entry)? else {
                 continue;
+            };
+            if [LAYOUT, INDEX, DOCKER_LIST].contains(&name.as_str()) && entries.contains_key(&name) {
+                return Err(ImageError::malformed(format!("it contains {name} twice")));
             }
-            let name = String::from_utf8_lossy(&entry.path_bytes())
-                .trim_start_matches("./")
-                .to_owned();
-            entries.insert(
-                name,
-                Section {
-                    offset: entry.raw_file_position(),
-                    size: entry.size(),
-                },
-            );
+            let (offset, size) = (entry.raw_file_position(), entry.size());
+            entries.insert(name, Section { offset, size });
         }
         Ok(Self {
             path: path.to_owned(),
@@ -200,15 +207,22 @@ impl Archive {
     /// Fails if the file is not an image archive, or a blob does not match its digest.
     pub fn images(&self) -> Result<Vec<ArchiveImage>, ImageError> {
         let budget = &mut Budget::default();
-        if self.entries.contains_key("index.json") {
-            let index: Index = parse("index.json", &self.read_small("index.json", budget)?)?;
+        if self.is_oci(budget)? {
+            let content = self.read_small(INDEX, budget)?;
+            let index: Index = parse(INDEX, &content)?;
+            ambiguity::check_keys(&[parse(INDEX, &content)?], &["manifests"])?;
+            let listed: Index<Keys> = parse(INDEX, &content)?;
+            ambiguity::check_keys(&listed.manifests, &["mediaType", "digest", "annotations"])?;
             index
                 .manifests
                 .iter()
                 .map(|descriptor| self.oci_image(descriptor, budget))
                 .collect()
-        } else if self.entries.contains_key("manifest.json") {
-            let manifests: Vec<DockerManifest> = parse("manifest.json", &self.read_small("manifest.json", budget)?)?;
+        } else if self.entries.contains_key(DOCKER_LIST) {
+            let content = self.read_small(DOCKER_LIST, budget)?;
+            let manifests: Vec<DockerManifest> = parse(DOCKER_LIST, &content)?;
+            let listed: Vec<Keys> = parse(DOCKER_LIST, &content)?;
+            ambiguity::check_keys(&listed, &["Config", "RepoTags", "Layers"])?;
             manifests
                 .iter()
                 .map(|manifest| self.docker_image(manifest, budget))
@@ -216,6 +230,16 @@ impl Archive {
         } else {
             Err(ImageError::malformed("index.json and manifest.json are missing"))
         }
+    }
+
+    /// Returns true if `index.json` lists the images. containerd prefers it only if `oci-layout` names a version.
+    fn is_oci(&self, budget: &mut Budget) -> Result<bool, ImageError> {
+        if !self.entries.contains_key(LAYOUT) {
+            return Ok(self.entries.contains_key(INDEX) && !self.entries.contains_key(DOCKER_LIST));
+        }
+        let content = self.read_small(LAYOUT, budget)?;
+        ambiguity::check_keys(&[parse(LAYOUT, &content)?], &["imageLayoutVersion"])?;
+        Ok(!parse::<Layout>(LAYOUT, &content)?.image_layout_version.is_empty())
     }
 
     fn oci_image(&self, descriptor: &Descriptor, budget: &mut Budget) -> Result<ArchiveImage, ImageError> {
@@ -437,6 +461,29 @@ mod tests {
             builder.append_data(&mut header, name, content.as_bytes()).unwrap();
         }
         builder.into_inner().unwrap()
+    }
+
+    #[test]
+    fn an_archive_hides_no_image_that_containerd_would_import() {
+        let docker = (DOCKER_LIST, r#"[{"Config":"c","Layers":[],"RepoTags":["a"]}]"#);
+        let hidden = (DOCKER_LIST, r#"[{"Config":"c","Layers":[],"repotag\u017f":["a"]}]"#);
+        let layout = (LAYOUT, r#"{"imageLayoutVersion":"1.0.0"}"#);
+        let undone = (LAYOUT, r#"{"imageLayoutVersion":"1.0.0","ImageLayoutVersion":""}"#);
+        let index = (INDEX, r#"{"manifests":[]}"#);
+        for (mut entries, expected) in [
+            (vec![index, docker], Some(1)),
+            (vec![index, docker, (LAYOUT, "{}")], Some(1)),
+            (vec![index, docker, layout], Some(0)),
+            (vec![index, docker, undone], None),
+            (vec![docker, docker], None),
+            (vec![hidden], None),
+            (vec![layout, (INDEX, r#"{"manifests":[],"Manifests":[]}"#)], None),
+        ] {
+            entries.push(("c", "{}"));
+            let file = archive(&entries);
+            let images = Archive::open(file.path()).and_then(|archive| archive.images());
+            assert_eq!(images.ok().map(|images| images.len()), expected, "{entries:?}");
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! The format is an OCI image layout in an uncompressed tar file. Archives of `docker save` are supported too.
 //! [`build`] makes images from folders and Containerfiles.
 
+mod ambiguity;
 mod archive;
 pub mod build;
 mod capabilities;
