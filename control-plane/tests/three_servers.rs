@@ -12,7 +12,9 @@ use tempfile::TempDir;
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 use trireme_client::{Api, Client, ClientConfig, ClientError, Kubeconfig, Link, token::Token};
-use trireme_control_plane::{ServerConfig, ServerError, Start, run_server};
+use trireme_control_plane::{
+    ServerConfig, ServerError, Start, encryption::RecoveryKey, environment::Environment, run_server,
+};
 use trireme_proto::{
     api::{
         apps::v1::{Deployment, DeploymentSpec},
@@ -21,7 +23,7 @@ use trireme_proto::{
     },
     v1::{
         AuthorityAction, CreateTokenRequest, JoinRole, RotateAuthorityRequest, RotateAuthorityResponse,
-        keys_client::KeysClient,
+        RotateClusterKeyRequest, TransferLeadershipRequest, keys_client::KeysClient,
     },
 };
 use trireme_store::Timings;
@@ -244,6 +246,47 @@ async fn servers_join_vote_and_serve_and_the_leader_runs_its_loops() {
     .await;
 
     for running in servers.into_iter().rev() {
+        running.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_without_the_cluster_key_is_shown_and_does_not_stay_the_leader() {
+    let directory = TempDir::new().expect("a directory");
+    let directory = directory.path();
+    let (client, [first, second, third]) = start_three(directory).await;
+    let present_key_id = until("a recovery key", || async {
+        Some(client.cluster_status().await.ok()?.unfetched_recovery_key).filter(|id| !id.is_empty())
+    })
+    .await;
+    let new_key = RecoveryKey::random(&Environment::system()).to_string();
+    let request = &RotateClusterKeyRequest {
+        present_key_id,
+        new_key,
+    };
+    let call = |link: Link| async move { KeysClient::new(link.channel).rotate_cluster_key(request.clone()).await };
+    client.read(call).await.expect("replaced");
+    third.stop().await;
+    std::fs::remove_file(directory.join("s3/pki/cluster.key")).expect("removed");
+    let third = start(directory, "s3", Start::Resume);
+
+    let to = until("the server without the key to lead", || async {
+        let members = client.cluster_status().await.ok()?.members;
+        let to = members.iter().find(|member| member.health == "MissingKey")?.id;
+        let (mut cluster, _) = client.cluster().await.ok()?;
+        cluster
+            .transfer_leadership(TransferLeadershipRequest { to })
+            .await
+            .ok()?;
+        Some(to)
+    })
+    .await;
+    until("another leader", || async {
+        let leader = client.cluster_status().await.ok()?.leader_id;
+        (leader != 0 && leader != to).then_some(())
+    })
+    .await;
+    for running in [third, second, first] {
         running.stop().await;
     }
 }

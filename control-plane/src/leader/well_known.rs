@@ -8,23 +8,23 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use trireme_logic::network::{settings::NetworkSettings, well_known};
-use trireme_proto::v1::{ServerStatusRequest, ServerStatusResponse};
+use trireme_proto::v1::ServerStatusResponse;
 use trireme_store::Member;
 
 use super::{LoopContext, isolation::Isolation, writes::carry_out};
 use crate::{
-    limits::{API_SERVER_MISSED_CALLS, API_SERVERS_PERIOD, SERVER_STATUS_TIMEOUT},
-    peers::{ServerPeers, StatusSource},
+    limits::{API_SERVER_MISSED_CALLS, API_SERVERS_PERIOD},
+    peers::ServerReport,
 };
 
 /// Result of one status call.
 #[derive(Debug, Clone, Copy)]
 enum Reply {
     Serving,
-    Quarantined,
+    /// The server is quarantined, or lacks the cluster key.
+    NotServing,
     Missed,
 }
 
@@ -40,7 +40,7 @@ impl MissedCalls {
         for &(server, reply) in replies {
             let is_wanted = match reply {
                 Reply::Serving => true,
-                Reply::Quarantined => false,
+                Reply::NotServing => false,
                 Reply::Missed => {
                     let missed = before.get(&server).copied().unwrap_or(0).saturating_add(1);
                     self.0.insert(server, missed);
@@ -64,10 +64,10 @@ pub(super) async fn run(context: Arc<LoopContext>) {
     let mut isolation = Isolation::default();
     loop {
         rounds.tick().await;
-        let statuses = call_others(&context.peers).await;
+        let statuses = context.peers.call_others().await;
         let voters = statuses.iter().filter(|(member, _)| member.voter);
-        let voters = voters.filter_map(|(_, status)| status.as_ref().filter(|status| status.quarantine.is_empty()));
-        let voters: Vec<&ServerStatusResponse> = voters.collect();
+        let voters = voters.filter_map(|(_, report)| Some(&report.as_ref()?.status));
+        let voters: Vec<&ServerStatusResponse> = voters.filter(|status| status.quarantine.is_empty()).collect();
         if let Some(successor) = isolation.record(&voters, context.heartbeats.merged_batches()) {
             tracing::warn!(
                 successor,
@@ -100,22 +100,12 @@ pub(super) async fn run(context: Arc<LoopContext>) {
     }
 }
 
-/// Asks the other servers for their status.
-async fn call_others(peers: &ServerPeers) -> Vec<(Member, Option<ServerStatusResponse>)> {
-    let ask = |member: Member| async move {
-        let asked = peers.status_of(&member, ServerStatusRequest::default());
-        let status = timeout(SERVER_STATUS_TIMEOUT, asked).await.ok().and_then(Result::ok);
-        (member, status)
-    };
-    join_all(peers.others().into_iter().map(ask)).await
-}
-
 /// Returns the state of each server by its address. This server counts as serving.
-fn replies(own: Option<String>, statuses: Vec<(Member, Option<ServerStatusResponse>)>) -> Vec<(SocketAddr, Reply)> {
+fn replies(own: Option<String>, statuses: Vec<(Member, Option<ServerReport>)>) -> Vec<(SocketAddr, Reply)> {
     let others = statuses.into_iter().map(|(member, status)| {
         let reply = match status {
-            Some(status) if status.quarantine.is_empty() => Reply::Serving,
-            Some(_) => Reply::Quarantined,
+            Some(report) if report.status.quarantine.is_empty() && !report.lacks_key() => Reply::Serving,
+            Some(_) => Reply::NotServing,
             None => Reply::Missed,
         };
         (member.api_address, reply)
@@ -147,7 +137,7 @@ mod tests {
         }
         assert!(!is_listed_after(Reply::Missed));
         assert!(is_listed_after(Reply::Serving));
-        assert!(!is_listed_after(Reply::Quarantined));
+        assert!(!is_listed_after(Reply::NotServing));
         assert!(!is_listed_after(Reply::Missed));
     }
 

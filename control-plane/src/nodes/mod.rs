@@ -8,6 +8,7 @@ pub(crate) mod forwarding;
 pub(crate) mod heartbeats;
 pub(crate) mod leader_contact;
 mod metrics;
+pub(crate) mod missing_key;
 pub(crate) mod network_feed;
 pub(crate) mod sessions;
 mod streams;

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use futures::future::join_all;
 use tonic::{Request, Status, service::interceptor::InterceptedService, transport::Channel};
 use trireme_proto::v1::{
     ForwardHeartbeatsRequest, ForwardUsageRequest, NodeUsageReport, ReadAuditRequest, ReadAuditResponse,
@@ -13,8 +14,12 @@ use trireme_proto::v1::{
 };
 use trireme_store::{Member, Store, request_id};
 
-use super::Connector;
-use crate::{limits::USAGE_FORWARD_TIMEOUT, registry::latest_revision, status::ApiError};
+use super::{Connector, ServerReport};
+use crate::{
+    limits::{SERVER_STATUS_TIMEOUT, USAGE_FORWARD_TIMEOUT},
+    registry::latest_revision,
+    status::ApiError,
+};
 
 /// Reads status and audit records of other servers.
 #[async_trait::async_trait]
@@ -23,7 +28,12 @@ pub(crate) trait StatusSource: Send + Sync + 'static {
     ///
     /// # Errors
     /// The reason why the server does not answer.
-    async fn status_of(&self, member: &Member, request: ServerStatusRequest) -> Result<ServerStatusResponse, ApiError>;
+    async fn report_of(&self, member: &Member, request: ServerStatusRequest) -> Result<ServerReport, ApiError>;
+
+    /// Like [`report_of`](Self::report_of), without the state of the key.
+    async fn status_of(&self, member: &Member, request: ServerStatusRequest) -> Result<ServerStatusResponse, ApiError> {
+        Ok(self.report_of(member, request).await?.status)
+    }
 
     /// Returns the newest audit records of a server.
     ///
@@ -87,6 +97,16 @@ impl ServerPeers {
             .into_iter()
             .filter(|member| member.id != own)
             .collect()
+    }
+
+    /// Asks the other servers for their status.
+    pub(crate) async fn call_others(&self) -> Vec<(Member, Option<ServerReport>)> {
+        let ask = |member: Member| async move {
+            let asked = self.report_of(&member, ServerStatusRequest::default());
+            let report = tokio::time::timeout(SERVER_STATUS_TIMEOUT, asked).await;
+            (member, report.ok().and_then(Result::ok))
+        };
+        join_all(self.others().into_iter().map(ask)).await
     }
 
     /// The address of this server's API, as the others know it.
@@ -213,9 +233,9 @@ fn name_request(mut call: Request<()>) -> Result<Request<()>, Status> {
 
 #[async_trait::async_trait]
 impl StatusSource for ServerPeers {
-    async fn status_of(&self, member: &Member, request: ServerStatusRequest) -> Result<ServerStatusResponse, ApiError> {
+    async fn report_of(&self, member: &Member, request: ServerStatusRequest) -> Result<ServerReport, ApiError> {
         match self.client(member)?.server_status(request).await {
-            Ok(response) => Ok(response.into_inner()),
+            Ok(response) => Ok(ServerReport::read(response)),
             Err(status) => Err(ApiError::unavailable(status.message())),
         }
     }

@@ -52,6 +52,7 @@ use crate::{
         NodeTunnel, ResourceMetricsReader, WorldNodeObjects, forwarding,
         heartbeats::Heartbeats,
         leader_contact::LeaderContact,
+        missing_key::MissingKey,
         network_feed::NetworkFeed,
         sessions::NodeSessions,
         usage::{self, UsageReports},
@@ -379,6 +380,7 @@ pub(crate) struct Server {
     usage: Arc<UsageReports>,
     resource_metrics: Arc<ResourceMetricsReader>,
     leader_contact: Arc<LeaderContact>,
+    missing_key: Arc<MissingKey>,
     network: Arc<NetworkFeed>,
     sessions: Arc<NodeSessions>,
     peers: Arc<ServerPeers>,
@@ -470,6 +472,7 @@ impl Server {
             world,
             heartbeats: Arc::new(Heartbeats::default()),
             leader_contact: Arc::default(),
+            missing_key: Arc::default(),
             requests: Arc::default(),
             leader_metrics: Arc::default(),
             network: NetworkFeed::new(),
@@ -537,6 +540,7 @@ impl Server {
         };
         let nodes = NodeAgentService {
             feeds: Arc::default(),
+            missing_key: self.missing_key.clone(),
             kv: self.kv.clone(),
             registry: self.registry.clone(),
             world: self.world.clone(),
@@ -559,6 +563,7 @@ impl Server {
             tunnel: self.tunnel.clone(),
             audit: self.audit.clone(),
             certificates: self.held_certificates.clone(),
+            recovery: self.recovery.clone(),
         };
         let drills = DrillService::new(self.store.clone(), cluster.clone(), self.partition.clone(), switcher);
         Routes::new(resources.into_server())
@@ -624,6 +629,9 @@ impl Server {
         tasks.spawn(async move { match follower.run().await {} });
         let recovery = self.recovery.clone();
         tasks.spawn(async move { match recovery.follow().await {} });
+        let (missing_key, recovery) = (self.missing_key.clone(), self.recovery.clone());
+        let (store, peers) = (self.store.clone(), self.peers.clone());
+        tasks.spawn(async move { match missing_key.run(&recovery, &store, &peers).await {} });
         let measuring = memory::watch(self.registry.clone(), self.world.clone());
         tasks.spawn(async move { match measuring.await {} });
         let (audit, policies) = (self.audit.clone(), config.audit_policy.clone());

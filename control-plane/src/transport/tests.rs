@@ -49,8 +49,8 @@ use trireme_logic::{
 };
 use trireme_proto::v1::{
     FetchLogs, LogsChunk, PortAction, ProxyAction, ReadAuditRequest, ReadAuditResponse, ResourceUsage,
-    ServerStatusRequest, ServerStatusResponse, StreamChannel, StreamData, StreamFrame, StreamOutcome, StreamRequest,
-    UsageReport, stream_frame::Frame, stream_target::Action,
+    ServerStatusRequest, StreamChannel, StreamData, StreamFrame, StreamOutcome, StreamRequest, UsageReport,
+    stream_frame::Frame, stream_target::Action,
 };
 use trireme_store::{Alarm, AlarmKind, Backup, LocalKv, Member, MemberNode, Role, StoreStatus, kv::Kv};
 
@@ -166,6 +166,7 @@ impl TestServer {
             world,
             sessions: Arc::default(),
             leader_contact: leader_contact.clone(),
+            missing_key: Arc::default(),
             heartbeats: Arc::default(),
             usage: Arc::default(),
             network,
@@ -402,11 +403,11 @@ struct NoPeers;
 
 #[async_trait::async_trait]
 impl StatusSource for NoPeers {
-    async fn status_of(
+    async fn report_of(
         &self,
         _member: &Member,
         _request: ServerStatusRequest,
-    ) -> Result<ServerStatusResponse, ApiError> {
+    ) -> Result<crate::peers::ServerReport, ApiError> {
         Err(ApiError::unavailable("connection refused"))
     }
 

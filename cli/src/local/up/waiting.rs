@@ -189,7 +189,8 @@ fn quarantined(member: &Member) -> Failure {
 }
 
 fn votes(member: &Member) -> bool {
-    matches!(member.role.as_str(), "Leader" | "Follower") && member.health == "Healthy"
+    // Waiting brings no lost key back.
+    matches!(member.role.as_str(), "Leader" | "Follower") && matches!(member.health.as_str(), "Healthy" | "MissingKey")
 }
 
 async fn nodes(client: &Client, resources: &Resources) -> Result<Vec<Object>> {

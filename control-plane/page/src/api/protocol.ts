@@ -148,7 +148,7 @@ export interface Server {
   name: string;
   address: string;
   role: 'Leader' | 'Follower' | 'Learner' | 'Unknown' | string;
-  health: 'Healthy' | 'CatchingUp' | 'Lagging' | 'Stalled' | 'NoQuorum' | 'Unreachable' | 'Quarantined';
+  health: 'Healthy' | 'CatchingUp' | 'Lagging' | 'Stalled' | 'MissingKey' | 'NoQuorum' | 'Unreachable' | 'Quarantined';
   /** Reason for the health; empty if it is healthy. */
   message: string;
   /** Log entries behind the most advanced server; `null` if it does not answer. */

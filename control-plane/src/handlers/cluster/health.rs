@@ -25,6 +25,8 @@ pub(super) enum Health {
     Lagging { behind: u64 },
     /// It is behind and makes no progress.
     Stalled { behind: u64, idle_ms: u64 },
+    /// It is up to date, but cannot read Secrets.
+    MissingKey,
     /// It answers, but fewer than a majority of the voters do.
     NoQuorum(NoQuorum),
     /// The server's data is damaged.
@@ -41,6 +43,7 @@ impl Health {
             Self::CatchingUp { .. } => "CatchingUp",
             Self::Lagging { .. } => "Lagging",
             Self::Stalled { .. } => "Stalled",
+            Self::MissingKey => "MissingKey",
             Self::NoQuorum(_) => "NoQuorum",
             Self::Quarantined { .. } => "Quarantined",
             Self::Unreachable { .. } => "Unreachable",
@@ -57,6 +60,7 @@ impl Health {
                  is its disk full or slow, and can the leader reach its peer address?",
                 idle_ms / 1_000
             ),
+            Self::MissingKey => "copy pki/cluster.key from another server, and restart it".to_owned(),
             Self::NoQuorum(lost) => format!("{} of {} voters answer", lost.answering, lost.voters),
             Self::Quarantined { cause } => cause.clone(),
             Self::Unreachable { why } => why.clone(),

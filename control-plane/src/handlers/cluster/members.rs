@@ -17,7 +17,7 @@ use super::{
     ClusterService, alarms,
     health::{Health, StatusResult, count_voters, furthest, is_suspect, judge},
 };
-use crate::{backups::Records, limits};
+use crate::{backups::Records, limits, peers::ServerReport};
 
 /// Returns this server's status, as other servers receive it.
 #[must_use]
@@ -64,10 +64,12 @@ impl ClusterService {
         let mut asked: FuturesUnordered<_> = members
             .iter()
             .filter(|member| member.id != own.id)
-            .map(|member| self.ask(member))
+            .map(|member| self.ask_for_report(member))
             .collect();
-        while let Some((id, answer)) = asked.next().await {
-            answers.insert(id, answer);
+        let mut without_key = Vec::from_iter(self.recovery.require_key().is_err().then_some(own.id));
+        while let Some((id, report)) = asked.next().await {
+            without_key.extend(report.as_ref().is_ok_and(ServerReport::lacks_key).then_some(id));
+            answers.insert(id, report.map(|report| report.status));
         }
         let own_name = members
             .iter()
@@ -106,6 +108,7 @@ impl ClusterService {
         for member in &members {
             let answer = answers.get(&member.id);
             let health = match (judge(member, answer, again.get(&member.id), furthest), lost) {
+                (Health::Healthy, None) if without_key.contains(&member.id) => Health::MissingKey,
                 (health @ (Health::Quarantined { .. } | Health::Unreachable { .. }), _) | (health, None) => health,
                 (_, Some(lost)) => Health::NoQuorum(lost),
             };
@@ -154,11 +157,16 @@ impl ClusterService {
     }
 
     pub(super) async fn ask(&self, member: &Member) -> (u64, StatusResult) {
-        let asked = self.peers.status_of(member, ServerStatusRequest::default());
+        let (id, report) = self.ask_for_report(member).await;
+        (id, report.map(|report| report.status))
+    }
+
+    async fn ask_for_report(&self, member: &Member) -> (u64, Result<ServerReport, String>) {
+        let asked = self.peers.report_of(member, ServerStatusRequest::default());
         let answer = tokio::time::timeout(limits::SERVER_STATUS_TIMEOUT, asked).await;
         let answer = match answer {
-            Ok(Ok(answer)) if answer.id == member.id => Ok(answer),
-            Ok(Ok(answer)) => Err(format!("server {} answers at {}", answer.id, member.api_address)),
+            Ok(Ok(answer)) if answer.status.id == member.id => Ok(answer),
+            Ok(Ok(answer)) => Err(format!("server {} answers at {}", answer.status.id, member.api_address)),
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err(format!(
                 "no answer within {} ms",

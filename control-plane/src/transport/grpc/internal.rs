@@ -17,12 +17,14 @@ use super::splice::splice;
 use crate::{
     audit::AuditLog,
     auth::{PermissionEnd, caller_of},
+    encryption::Recovery,
     handlers::{
         HeldCertificates,
         cluster::{audit, local_status},
     },
     limits::USAGE_BATCH_NODES,
     nodes::{NodeTunnel, heartbeats::Heartbeats, leader_contact::LeaderContact, usage::UsageReports},
+    peers::ServerReport,
     registry::world_cache::WorldCache,
     status::ApiError,
 };
@@ -48,6 +50,8 @@ pub(crate) struct ServerInternalService {
     pub(crate) audit: Arc<AuditLog>,
     /// Certificates of this server and its nodes.
     pub(crate) certificates: Arc<HeldCertificates>,
+    /// Knows if this server has the cluster key.
+    pub(crate) recovery: Arc<Recovery>,
 }
 
 #[tonic::async_trait]
@@ -139,7 +143,7 @@ impl ServerInternal for ServerInternalService {
         if request.get_ref().with_certificates {
             status.certificates = self.certificates.list();
         }
-        Ok(Response::new(status))
+        Ok(ServerReport::response(status, self.recovery.require_key().is_ok()))
     }
 
     type ReadServerAuditStream = BoxStream<'static, Result<ReadAuditResponse, Status>>;

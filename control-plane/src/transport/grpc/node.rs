@@ -66,6 +66,7 @@ use crate::{
         assignments::{AssignmentSet, Difference, Messages, SentSet},
         heartbeats::Heartbeats,
         leader_contact::LeaderContact,
+        missing_key::MissingKey,
         network_feed::NetworkFeed,
         sessions::{LogFrame, NodeSessions},
         tunnel::holding,
@@ -98,6 +99,8 @@ pub(crate) struct NodeAgentService {
     pub(crate) usage: Arc<UsageReports>,
     /// Ends the nodes' streams when heartbeats do not reach the leader.
     pub(crate) leader_contact: Arc<LeaderContact>,
+    /// Tells when nodes must get their Secrets from another server.
+    pub(crate) missing_key: Arc<MissingKey>,
     /// The network state that agents receive.
     pub(crate) network: Arc<NetworkFeed>,
     /// Addresses of all servers, for agents.
@@ -743,6 +746,10 @@ impl NodeAgentService {
                 () = tokio::time::sleep(UNREADABLE_PODS_PERIOD), if !sent.unreadable_pods().is_empty() => {}
                 () = self.leader_contact.lost() => {
                     return Err(ApiError::unavailable("this server cannot reach the leader"));
+                }
+                // The session stays, and each new stream gets the whole set. So a node that reaches no other server keeps working.
+                () = self.missing_key.has_substitute() => {
+                    return Err(ApiError::unavailable("this server lacks the cluster key; use another one"));
                 }
             }
             // Wait a little, so that pods that were bound together share a message.
