@@ -40,6 +40,7 @@ pub(crate) async fn run(node: Arc<Node>, stop: CancellationToken) {
         _ = node.gate.closed() => {}
         never = keep_probing(&node) => match never {},
         never = keep_asking(&node) => match never {},
+        never = node.end_needless_relays() => match never {},
     }
     node.contact.send_replace(None);
 }

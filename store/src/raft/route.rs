@@ -3,6 +3,8 @@
 //! A follower may have lost its connection to the leader while a third server reaches both. Requests then take one more
 //! hop. This module only chooses the route. The sender knows what may be sent again.
 
+use std::convert::Infallible;
+
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -21,6 +23,8 @@ pub(crate) struct Route {
     pub(crate) address: String,
     /// True if that server must relay the request.
     pub(crate) pass_on: bool,
+    /// State from which the route was chosen.
+    relay: Option<Relay>,
 }
 
 /// Relaying to a leader that cannot be reached directly.
@@ -58,10 +62,12 @@ impl Routes {
     pub(crate) fn note_failure(&self, route: &Route) {
         self.relay.send_modify(|relay| {
             *relay = match *relay {
-                Some(known) if route.pass_on && known.leader == route.leader => Some(Relay {
+                Some(known) if route.pass_on && route.relay == Some(known) => Some(Relay {
                     failed: known.failed + 1,
                     ..known
                 }),
+                // This relay is no longer in use, and its failure says nothing about the leader.
+                known if route.pass_on => known,
                 // Another request has recorded it already.
                 Some(known) if !known.is_over(route.leader, Instant::now()) => Some(known),
                 _ => Some(Relay {
@@ -84,6 +90,19 @@ impl Routes {
     pub(crate) fn note_success(&self, route: &Route) {
         if !route.pass_on {
             self.relay.send_if_modified(|relay| relay.take().is_some());
+        }
+    }
+
+    /// Repeats `ask_directly` while requests are relayed. Its success ends the relay, so that writes do not depend on a third
+    /// server for longer than needed.
+    async fn probe_while_relayed<F: Future<Output = ()>>(&self, ask_directly: impl Fn() -> F) -> Infallible {
+        let mut relay = self.relay.subscribe();
+        let is_used = |relay: &Option<Relay>| relay.is_some_and(|relay| relay.since.elapsed() < limits::RELAY_PERIOD);
+        loop {
+            // The sender lives as long as `self`.
+            let _ = relay.wait_for(is_used).await;
+            tokio::time::sleep(limits::RELAY_PROBE_PAUSE).await;
+            ask_directly().await;
         }
     }
 
@@ -118,6 +137,17 @@ impl Node {
         )
     }
 
+    /// Ends each relay as soon as the leader responds directly.
+    pub(super) async fn end_needless_relays(&self) -> Infallible {
+        let ask_directly = move || async move {
+            if let Some(direct) = self.route_of_another(true) {
+                // The call records its result in the routes.
+                let _ = self.ask_read_index(&direct).await;
+            }
+        };
+        self.routes.probe_while_relayed(ask_directly).await
+    }
+
     /// Route of a request from another server; `None` if this server must handle it.
     pub(crate) fn route_of_another(&self, pass_on: bool) -> Option<Route> {
         let view = self.views.cluster.borrow();
@@ -140,6 +170,7 @@ fn choose(members: &[Member], leader: u64, own: u64, relay: Option<Relay>, now: 
         server: server.id,
         address: server.peer_address.clone(),
         pass_on: server.id != leader,
+        relay,
     })
 }
 
@@ -176,6 +207,39 @@ mod tests {
         assert_eq!(taken, [(1, false), (3, true), (4, true), (1, false)]);
         tokio::time::advance(limits::RELAY_PERIOD).await;
         assert_eq!(route(&routes, 4).server, 1, "it is tried again after a while");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_failure_of_a_relay_changes_no_later_route() {
+        let routes = Routes::default();
+        let direct = route(&routes, 4);
+        routes.note_failure(&direct);
+        let relayed = route(&routes, 4);
+        for _ in 0..2 {
+            routes.note_failure(&relayed);
+            assert_eq!(route(&routes, 4).server, 4);
+        }
+        routes.note_success(&direct);
+        routes.note_failure(&relayed);
+        assert_eq!(route(&routes, 4), direct);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_relay_ends_when_the_leader_responds_again() {
+        let routes = Routes::default();
+        let (direct, probes) = (route(&routes, 3), std::cell::Cell::new(0));
+        routes.note_failure(&direct);
+        let probing = routes.probe_while_relayed(|| {
+            assert!(route(&routes, 3).pass_on);
+            if probes.replace(probes.get() + 1) == 0 {
+                routes.note_failure(&direct);
+            } else {
+                routes.note_success(&direct);
+            }
+            std::future::ready(())
+        });
+        let _ = tokio::time::timeout(limits::RELAY_PROBE_PAUSE * 5, probing).await;
+        assert_eq!((route(&routes, 3), probes.get()), (direct, 2));
     }
 
     #[tokio::test(start_paused = true)]
