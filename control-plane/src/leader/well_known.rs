@@ -14,10 +14,7 @@ use trireme_proto::v1::ServerStatusResponse;
 use trireme_store::Member;
 
 use super::{LoopContext, isolation::Isolation, writes::carry_out};
-use crate::{
-    limits::{API_SERVER_MISSED_CALLS, API_SERVERS_PERIOD},
-    peers::ServerReport,
-};
+use crate::limits::{API_SERVER_MISSED_CALLS, API_SERVERS_PERIOD};
 
 /// Result of one status call.
 #[derive(Debug, Clone, Copy)]
@@ -66,7 +63,7 @@ pub(super) async fn run(context: Arc<LoopContext>) {
         rounds.tick().await;
         let statuses = context.peers.call_others().await;
         let voters = statuses.iter().filter(|(member, _)| member.voter);
-        let voters = voters.filter_map(|(_, report)| Some(&report.as_ref()?.status));
+        let voters = voters.filter_map(|(_, status)| status.as_ref());
         let voters: Vec<&ServerStatusResponse> = voters.filter(|status| status.quarantine.is_empty()).collect();
         if let Some(successor) = isolation.record(&voters, context.heartbeats.merged_batches()) {
             tracing::warn!(
@@ -101,10 +98,10 @@ pub(super) async fn run(context: Arc<LoopContext>) {
 }
 
 /// Returns the state of each server by its address. This server counts as serving.
-fn replies(own: Option<String>, statuses: Vec<(Member, Option<ServerReport>)>) -> Vec<(SocketAddr, Reply)> {
+fn replies(own: Option<String>, statuses: Vec<(Member, Option<ServerStatusResponse>)>) -> Vec<(SocketAddr, Reply)> {
     let others = statuses.into_iter().map(|(member, status)| {
         let reply = match status {
-            Some(report) if report.status.quarantine.is_empty() && !report.lacks_key() => Reply::Serving,
+            Some(status) if status.quarantine.is_empty() && status.has_cluster_key != Some(false) => Reply::Serving,
             Some(_) => Reply::NotServing,
             None => Reply::Missed,
         };

@@ -5,13 +5,10 @@
 use std::convert::Infallible;
 
 use tokio::sync::watch;
+use trireme_proto::v1::ServerStatusResponse;
 use trireme_store::{Store, kv::Revision};
 
-use crate::{
-    encryption::Recovery,
-    limits::API_SERVERS_PERIOD,
-    peers::{ServerPeers, ServerReport},
-};
+use crate::{encryption::Recovery, limits::API_SERVERS_PERIOD, peers::ServerPeers};
 
 /// State that the streams of assignments wait on.
 #[derive(Debug, Default)]
@@ -57,36 +54,35 @@ impl MissingKey {
 async fn find_substitute(revision: Revision, peers: &ServerPeers) -> Option<u64> {
     // A working server reaches the revision meanwhile, also under load.
     tokio::time::sleep(API_SERVERS_PERIOD).await;
-    let mut reports = peers.call_others().await.into_iter();
-    reports.find_map(|(member, report)| (member.voter && can_substitute(&report?, revision)).then_some(member.id))
+    let mut statuses = peers.call_others().await.into_iter();
+    statuses.find_map(|(member, status)| (member.voter && can_substitute(&status?, revision)).then_some(member.id))
 }
 
 /// Returns true if a server works and has the key that is in use at `revision`.
-fn can_substitute(report: &ServerReport, revision: Revision) -> bool {
-    report.has_key == Some(true) && !report.status.misses_leader && report.status.applied_revision >= revision
+fn can_substitute(status: &ServerStatusResponse, revision: Revision) -> bool {
+    status.has_cluster_key == Some(true) && !status.misses_leader && status.applied_revision >= revision
 }
 
 #[cfg(test)]
 mod tests {
-    use trireme_proto::v1::ServerStatusResponse;
-
     use super::*;
 
     #[test]
     fn only_a_working_server_that_reports_the_key_is_a_substitute() {
-        let status = |applied_revision, misses_leader| ServerStatusResponse {
-            applied_revision,
-            misses_leader,
-            ..ServerStatusResponse::default()
-        };
-        for (name, response, expected) in [
-            ("complete", ServerReport::response(status(9, false), true), true),
-            ("no key", ServerReport::response(status(9, false), false), false),
-            ("behind", ServerReport::response(status(8, false), true), false),
-            ("cut off", ServerReport::response(status(9, true), true), false),
-            ("older version", tonic::Response::new(status(9, false)), false),
+        for (name, applied_revision, misses_leader, has_cluster_key, expected) in [
+            ("complete", 9, false, Some(true), true),
+            ("no key", 9, false, Some(false), false),
+            ("behind", 8, false, Some(true), false),
+            ("cut off", 9, true, Some(true), false),
+            ("older version", 9, false, None, false),
         ] {
-            assert_eq!(can_substitute(&ServerReport::read(response), 9), expected, "{name}");
+            let status = ServerStatusResponse {
+                applied_revision,
+                misses_leader,
+                has_cluster_key,
+                ..ServerStatusResponse::default()
+            };
+            assert_eq!(can_substitute(&status, 9), expected, "{name}");
         }
     }
 }

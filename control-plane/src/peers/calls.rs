@@ -14,7 +14,7 @@ use trireme_proto::v1::{
 };
 use trireme_store::{Member, Store, request_id};
 
-use super::{Connector, ServerReport};
+use super::Connector;
 use crate::{
     limits::{SERVER_STATUS_TIMEOUT, USAGE_FORWARD_TIMEOUT},
     registry::latest_revision,
@@ -28,12 +28,7 @@ pub(crate) trait StatusSource: Send + Sync + 'static {
     ///
     /// # Errors
     /// The reason why the server does not answer.
-    async fn report_of(&self, member: &Member, request: ServerStatusRequest) -> Result<ServerReport, ApiError>;
-
-    /// Like [`report_of`](Self::report_of), without the state of the key.
-    async fn status_of(&self, member: &Member, request: ServerStatusRequest) -> Result<ServerStatusResponse, ApiError> {
-        Ok(self.report_of(member, request).await?.status)
-    }
+    async fn status_of(&self, member: &Member, request: ServerStatusRequest) -> Result<ServerStatusResponse, ApiError>;
 
     /// Returns the newest audit records of a server.
     ///
@@ -100,11 +95,11 @@ impl ServerPeers {
     }
 
     /// Asks the other servers for their status.
-    pub(crate) async fn call_others(&self) -> Vec<(Member, Option<ServerReport>)> {
+    pub(crate) async fn call_others(&self) -> Vec<(Member, Option<ServerStatusResponse>)> {
         let ask = |member: Member| async move {
-            let asked = self.report_of(&member, ServerStatusRequest::default());
-            let report = tokio::time::timeout(SERVER_STATUS_TIMEOUT, asked).await;
-            (member, report.ok().and_then(Result::ok))
+            let asked = self.status_of(&member, ServerStatusRequest::default());
+            let status = tokio::time::timeout(SERVER_STATUS_TIMEOUT, asked).await;
+            (member, status.ok().and_then(Result::ok))
         };
         join_all(self.others().into_iter().map(ask)).await
     }
@@ -233,9 +228,9 @@ fn name_request(mut call: Request<()>) -> Result<Request<()>, Status> {
 
 #[async_trait::async_trait]
 impl StatusSource for ServerPeers {
-    async fn report_of(&self, member: &Member, request: ServerStatusRequest) -> Result<ServerReport, ApiError> {
+    async fn status_of(&self, member: &Member, request: ServerStatusRequest) -> Result<ServerStatusResponse, ApiError> {
         match self.client(member)?.server_status(request).await {
-            Ok(response) => Ok(ServerReport::read(response)),
+            Ok(response) => Ok(response.into_inner()),
             Err(status) => Err(ApiError::unavailable(status.message())),
         }
     }

@@ -3,11 +3,9 @@
 mod calls;
 mod connector;
 mod partition;
-mod report;
 mod server_list;
 
 pub(crate) use calls::{ServerPeers, StatusSource};
 pub(crate) use connector::Connector;
 pub(crate) use partition::{Partition, PartitionedStream};
-pub(crate) use report::ServerReport;
 pub(crate) use server_list::ServerList;

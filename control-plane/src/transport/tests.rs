@@ -49,8 +49,8 @@ use trireme_logic::{
 };
 use trireme_proto::v1::{
     FetchLogs, LogsChunk, PortAction, ProxyAction, ReadAuditRequest, ReadAuditResponse, ResourceUsage,
-    ServerStatusRequest, StreamChannel, StreamData, StreamFrame, StreamOutcome, StreamRequest, UsageReport,
-    stream_frame::Frame, stream_target::Action,
+    ServerStatusRequest, ServerStatusResponse, StreamChannel, StreamData, StreamFrame, StreamOutcome, StreamRequest,
+    UsageReport, stream_frame::Frame, stream_target::Action,
 };
 use trireme_store::{Alarm, AlarmKind, Backup, LocalKv, Member, MemberNode, Role, StoreStatus, kv::Kv};
 
@@ -161,12 +161,12 @@ impl TestServer {
         tokio::spawn(network.clone().follow(world.clone()));
         let agents = NodeAgentService {
             feeds: Arc::default(),
+            missing_key: Arc::default(),
             kv: kv.clone(),
             registry: registry.clone(),
             world,
             sessions: Arc::default(),
             leader_contact: leader_contact.clone(),
-            missing_key: Arc::default(),
             heartbeats: Arc::default(),
             usage: Arc::default(),
             network,
@@ -403,11 +403,11 @@ struct NoPeers;
 
 #[async_trait::async_trait]
 impl StatusSource for NoPeers {
-    async fn report_of(
+    async fn status_of(
         &self,
         _member: &Member,
         _request: ServerStatusRequest,
-    ) -> Result<crate::peers::ServerReport, ApiError> {
+    ) -> Result<ServerStatusResponse, ApiError> {
         Err(ApiError::unavailable("connection refused"))
     }
 

@@ -102,6 +102,8 @@ pub(super) fn judge(
         Health::CatchingUp { behind }
     } else if behind > limits::LAGGING_ENTRIES {
         Health::Lagging { behind }
+    } else if answer.has_cluster_key == Some(false) {
+        Health::MissingKey
     } else {
         Health::Healthy
     }

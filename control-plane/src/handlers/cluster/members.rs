@@ -17,7 +17,7 @@ use super::{
     ClusterService, alarms,
     health::{Health, StatusResult, count_voters, furthest, is_suspect, judge},
 };
-use crate::{backups::Records, limits, peers::ServerReport};
+use crate::{backups::Records, limits};
 
 /// Returns this server's status, as other servers receive it.
 #[must_use]
@@ -41,6 +41,7 @@ pub(crate) fn local_status(status: StoreStatus, name: &str) -> ServerStatusRespo
         authority_step: 0,
         authority: String::new(),
         misses_leader: false,
+        has_cluster_key: None,
     }
 }
 
@@ -64,18 +65,18 @@ impl ClusterService {
         let mut asked: FuturesUnordered<_> = members
             .iter()
             .filter(|member| member.id != own.id)
-            .map(|member| self.ask_for_report(member))
+            .map(|member| self.ask(member))
             .collect();
-        let mut without_key = Vec::from_iter(self.recovery.require_key().is_err().then_some(own.id));
-        while let Some((id, report)) = asked.next().await {
-            without_key.extend(report.as_ref().is_ok_and(ServerReport::lacks_key).then_some(id));
-            answers.insert(id, report.map(|report| report.status));
+        while let Some((id, answer)) = asked.next().await {
+            answers.insert(id, answer);
         }
         let own_name = members
             .iter()
             .find(|member| member.id == own.id)
             .map_or("", |member| member.name.as_str());
-        answers.insert(own.id, Ok(local_status(self.control.status(), own_name)));
+        let mut own_status = local_status(self.control.status(), own_name);
+        own_status.has_cluster_key = Some(self.recovery.require_key().is_ok());
+        answers.insert(own.id, Ok(own_status));
         let quarantined: BTreeMap<u64, String> = answers
             .iter()
             .filter_map(|(id, answer)| Some((*id, answer.as_ref().ok()?.quarantine.clone())))
@@ -108,7 +109,6 @@ impl ClusterService {
         for member in &members {
             let answer = answers.get(&member.id);
             let health = match (judge(member, answer, again.get(&member.id), furthest), lost) {
-                (Health::Healthy, None) if without_key.contains(&member.id) => Health::MissingKey,
                 (health @ (Health::Quarantined { .. } | Health::Unreachable { .. }), _) | (health, None) => health,
                 (_, Some(lost)) => Health::NoQuorum(lost),
             };
@@ -157,16 +157,11 @@ impl ClusterService {
     }
 
     pub(super) async fn ask(&self, member: &Member) -> (u64, StatusResult) {
-        let (id, report) = self.ask_for_report(member).await;
-        (id, report.map(|report| report.status))
-    }
-
-    async fn ask_for_report(&self, member: &Member) -> (u64, Result<ServerReport, String>) {
-        let asked = self.peers.report_of(member, ServerStatusRequest::default());
+        let asked = self.peers.status_of(member, ServerStatusRequest::default());
         let answer = tokio::time::timeout(limits::SERVER_STATUS_TIMEOUT, asked).await;
         let answer = match answer {
-            Ok(Ok(answer)) if answer.status.id == member.id => Ok(answer),
-            Ok(Ok(answer)) => Err(format!("server {} answers at {}", answer.status.id, member.api_address)),
+            Ok(Ok(answer)) if answer.id == member.id => Ok(answer),
+            Ok(Ok(answer)) => Err(format!("server {} answers at {}", answer.id, member.api_address)),
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err(format!(
                 "no answer within {} ms",

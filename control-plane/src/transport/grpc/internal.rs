@@ -24,7 +24,6 @@ use crate::{
     },
     limits::USAGE_BATCH_NODES,
     nodes::{NodeTunnel, heartbeats::Heartbeats, leader_contact::LeaderContact, usage::UsageReports},
-    peers::ServerReport,
     registry::world_cache::WorldCache,
     status::ApiError,
 };
@@ -143,7 +142,8 @@ impl ServerInternal for ServerInternalService {
         if request.get_ref().with_certificates {
             status.certificates = self.certificates.list();
         }
-        Ok(ServerReport::response(status, self.recovery.require_key().is_ok()))
+        status.has_cluster_key = Some(self.recovery.require_key().is_ok());
+        Ok(Response::new(status))
     }
 
     type ReadServerAuditStream = BoxStream<'static, Result<ReadAuditResponse, Status>>;
