@@ -23,8 +23,8 @@ pub(crate) struct Route {
     pub(crate) address: String,
     /// True if that server must relay the request.
     pub(crate) pass_on: bool,
-    /// State from which the route was chosen.
-    relay: Option<Relay>,
+    /// Number of relays that had failed when the route was chosen.
+    failed_relays: usize,
 }
 
 /// Relaying to a leader that cannot be reached directly.
@@ -62,14 +62,16 @@ impl Routes {
     pub(crate) fn note_failure(&self, route: &Route) {
         self.relay.send_modify(|relay| {
             *relay = match *relay {
-                Some(known) if route.pass_on && route.relay == Some(known) => Some(Relay {
-                    failed: known.failed + 1,
-                    ..known
-                }),
+                Some(known) if route.pass_on && known.leader == route.leader && known.failed == route.failed_relays => {
+                    Some(Relay {
+                        failed: known.failed + 1,
+                        ..known
+                    })
+                }
                 // This relay is no longer in use, and its failure says nothing about the leader.
                 known if route.pass_on => known,
-                // Another request has recorded it already.
-                Some(known) if !known.is_over(route.leader, Instant::now()) => Some(known),
+                // A new period would return to a relay that has failed.
+                Some(known) if known.failed > 0 && !known.is_over(route.leader, Instant::now()) => Some(known),
                 _ => Some(Relay {
                     leader: route.leader,
                     since: Instant::now(),
@@ -94,15 +96,20 @@ impl Routes {
     }
 
     /// Repeats `ask_directly` while requests are relayed. Its success ends the relay, so that writes do not depend on a third
-    /// server for longer than needed.
+    /// server for longer than needed. Its failure prolongs the relay, so that writes do not test the link.
     async fn probe_while_relayed<F: Future<Output = ()>>(&self, ask_directly: impl Fn() -> F) -> Infallible {
         let mut relay = self.relay.subscribe();
         let is_used = |relay: &Option<Relay>| relay.is_some_and(|relay| relay.since.elapsed() < limits::RELAY_PERIOD);
         loop {
             // The sender lives as long as `self`.
-            let _ = relay.wait_for(is_used).await;
+            let probed = relay.wait_for(is_used).await.ok().and_then(|relay| *relay);
             tokio::time::sleep(limits::RELAY_PROBE_PAUSE).await;
             ask_directly().await;
+            if let Some(ended) = probed.filter(|_| relay.borrow().is_none()) {
+                // A link that drops only large packets passes each probe.
+                let other_leader = relay.wait_for(|relay| relay.is_some_and(|relay| relay.leader != ended.leader));
+                let _ = tokio::time::timeout(limits::RELAY_PROBE_BACKOFF, other_leader).await;
+            }
         }
     }
 
@@ -170,7 +177,7 @@ fn choose(members: &[Member], leader: u64, own: u64, relay: Option<Relay>, now: 
         server: server.id,
         address: server.peer_address.clone(),
         pass_on: server.id != leader,
-        relay,
+        failed_relays: relay.map_or(0, |relay| relay.failed),
     })
 }
 
@@ -240,6 +247,34 @@ mod tests {
         });
         let _ = tokio::time::timeout(limits::RELAY_PROBE_PAUSE * 5, probing).await;
         assert_eq!((route(&routes, 3), probes.get()), (direct, 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_relay_lasts_while_probes_fail() {
+        let routes = Routes::default();
+        let direct = route(&routes, 3);
+        routes.note_failure(&direct);
+        let probing = routes.probe_while_relayed(|| async {
+            assert!(route(&routes, 3).pass_on);
+            routes.note_failure(&direct);
+        });
+        let _ = tokio::time::timeout(limits::RELAY_PERIOD * 3, probing).await;
+        assert!(route(&routes, 3).pass_on);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_probe_ends_no_relay_that_was_needed_again_at_once() {
+        let routes = Routes::default();
+        let direct = route(&routes, 3);
+        let mut probing = std::pin::pin!(routes.probe_while_relayed(|| async { routes.note_success(&direct) }));
+        for _ in 0..2 {
+            for is_relayed in [false, true] {
+                routes.note_failure(&direct);
+                let _ = tokio::time::timeout(limits::RELAY_PROBE_PAUSE * 5, &mut probing).await;
+                assert_eq!(route(&routes, 3).pass_on, is_relayed);
+            }
+            tokio::time::advance(limits::RELAY_PROBE_BACKOFF).await;
+        }
     }
 
     #[tokio::test(start_paused = true)]
