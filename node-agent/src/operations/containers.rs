@@ -11,7 +11,7 @@ use crate::plugins::devices::DeviceError;
 use crate::pod::machine::{grace_seconds, is_sidecar};
 use crate::pod::spec::{all_containers, spec_of};
 use crate::pod::{CREATE_CONTAINER_ERROR, hosts};
-use crate::runtime::{ContainerConfig, ImageDetails, ImageUser, Propagation, SandboxConfig, Security, SecurityProfile};
+use crate::runtime::{ContainerConfig, ImageDetails, ImageUser, SandboxConfig, Security, SecurityProfile};
 use crate::volume::{self, local_disk, nfs::NfsMount, persistent::Place};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -138,12 +138,10 @@ impl OperationContext {
         let (plugins, layout) = (self.plugins.clone(), self.layout.clone());
         let names = container.mounts.iter().map(|mount| mount.volume.clone());
         let mounted: BTreeSet<String> = names.collect();
-        let shared = container
-            .mounts
-            .iter()
-            .filter(|mount| mount.propagation == Propagation::Bidirectional);
-        let shared: BTreeSet<String> = shared.map(|mount| mount.volume.clone()).collect();
         let bare = blocking(move || {
+            let mounts = all_containers(spec_of(&pod)).flat_map(|container| &container.volume_mounts);
+            let shared = mounts.filter(|mount| mount.mount_propagation.as_deref() == Some("Bidirectional"));
+            let shared: BTreeSet<&String> = shared.map(|mount| &mount.name).collect();
             let mut bare = plugins.volumes.unserved(&pod, &identity, &references);
             let volumes = spec_of(&pod).volumes.iter();
             for volume in volumes.filter(|volume| mounted.contains(&volume.name)) {
@@ -156,10 +154,9 @@ impl OperationContext {
                 let is_usable = match &place {
                     place if volume::is_missing(place) => Ok(false),
                     Place::Nfs(export) => is_mount_point(&export.path),
-                    // A container that shares its mounts may have made the recorded one itself, as a sidecar with FUSE does.
-                    Place::Local(directory) if !shared.contains(name) => {
+                    Place::Local(directory) => {
                         let pod_directory = layout.pod(&identity.uid).map_err(io::Error::other)?;
-                        local_disk::check_and_record(&pod_directory, name, directory)
+                        local_disk::check_and_record(&pod_directory, name, directory, shared.contains(name))
                     }
                     _ => Ok(true),
                 };

@@ -13,7 +13,14 @@ use std::path::{Path, PathBuf};
 const RECORD_MODE: u32 = 0o600;
 
 /// Returns false if the mount that held `directory` at an earlier check is gone. Otherwise records the present one.
-pub(crate) fn check_and_record(pod_directory: &Path, volume: &str, directory: &Path) -> io::Result<bool> {
+///
+/// If the pod itself can mount there (`is_bidirectional`), the first record stays: a sidecar with FUSE must not wait for its own mount.
+pub(crate) fn check_and_record(
+    pod_directory: &Path,
+    volume: &str,
+    directory: &Path,
+    is_bidirectional: bool,
+) -> io::Result<bool> {
     let record = join_component(pod_directory, &format!("disk-of-{volume}")).map_err(io::Error::other)?;
     let earlier = match std::fs::read(&record) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => PathBuf::new(),
@@ -24,10 +31,9 @@ pub(crate) fn check_and_record(pod_directory: &Path, volume: &str, directory: &P
     if directory.starts_with(&earlier) && !present.starts_with(&earlier) {
         return Ok(false);
     }
+    let is_kept = present == earlier || (is_bidirectional && !earlier.as_os_str().is_empty());
     // The volume is usable, also if the node's own disk is full.
-    if present != earlier
-        && let Err(error) = replace_file(&record, present.as_os_str().as_bytes(), RECORD_MODE)
-    {
+    if !is_kept && let Err(error) = replace_file(&record, present.as_os_str().as_bytes(), RECORD_MODE) {
         tracing::warn!(record = %record.display(), %error, "cannot record the disk of a local volume");
     }
     Ok(true)
@@ -45,7 +51,7 @@ mod tests {
             return;
         }
         let (pod, disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let is_usable = || check_and_record(pod.path(), "data", disk.path()).ok();
+        let is_usable = || check_and_record(pod.path(), "data", disk.path(), false).ok();
         assert_eq!(is_usable(), Some(true), "it never had a disk of its own");
         for flags in [MsFlags::empty(), MsFlags::MS_BIND] {
             mount(Some(pod.path()), disk.path(), Some("tmpfs"), flags, None::<&str>).unwrap();
@@ -53,5 +59,28 @@ mod tests {
             umount(disk.path()).unwrap();
             assert_eq!((with_disk, is_usable()), (Some(true), Some(false)));
         }
+    }
+
+    #[test]
+    fn a_pod_that_can_mount_waits_only_for_its_first_disk() {
+        if !nix::unistd::geteuid().is_root() {
+            eprintln!("NOT TESTED: mounting needs root");
+            return;
+        }
+        let (pod, disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let is_usable = |volume| check_and_record(pod.path(), volume, disk.path(), true).ok();
+        assert_eq!(is_usable("earlier"), Some(true));
+        mount(
+            Some("tmpfs"),
+            disk.path(),
+            Some("tmpfs"),
+            MsFlags::empty(),
+            None::<&str>,
+        )
+        .unwrap();
+        let with_disk = ["earlier", "later"].map(is_usable);
+        umount(disk.path()).unwrap();
+        assert_eq!(with_disk, [Some(true); 2]);
+        assert_eq!(["earlier", "later"].map(is_usable), [Some(true), Some(false)]);
     }
 }

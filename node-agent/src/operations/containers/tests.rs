@@ -310,7 +310,7 @@ async fn a_start_checks_the_local_volumes_that_it_mounts() {
 
     // The record names a mount that is gone.
     std::fs::write(&record, disk.to_str().unwrap()).unwrap();
-    assert_eq!(refusal("data", shared).await, None);
+    assert_eq!(refusal("data", shared).await, Some(VOLUME_NOT_MOUNTED));
     assert_eq!(refusal("data", plain).await, Some(VOLUME_NOT_MOUNTED));
 }
 
