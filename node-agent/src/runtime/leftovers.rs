@@ -77,8 +77,12 @@ pub(super) fn shims_without_bundle(socket: &Path) -> Vec<i32> {
         let directory = std::fs::read_link(format!("/proc/{process}/cwd"));
         directory.is_ok_and(|path| path.as_os_str().as_encoded_bytes().ends_with(b" (deleted)"))
     };
+    // A pod's process can take the command line of a shim.
+    let own = std::fs::read_link("/proc/self/ns/pid").ok();
+    let is_on_host = |process: &i32| std::fs::read_link(format!("/proc/{process}/ns/pid")).ok() == own;
     processes()
         .filter(has_no_bundle)
+        .filter(is_on_host)
         .filter(|process| is_shim(*process, socket))
         .collect()
 }
