@@ -162,13 +162,13 @@ async fn an_image_with_a_huge_group_file_is_refused(runtime: &dyn Runtime, direc
 }
 
 async fn a_replaced_image_is_usable(runtime: &dyn Runtime, directory: &Path) {
-    const IMAGE: &str = "trireme.local/replaced:1";
+    const IMAGE: &str = "docker.io/library/replaced:1";
     let context = directory.join("replaced");
     std::fs::create_dir(&context).unwrap();
     let statements = "FROM scratch\nCOPY version /\nCMD [\"/none\"]\n";
     std::fs::write(context.join("Containerfile"), statements).unwrap();
     let mut id = String::new();
-    for version in ["1", "2"] {
+    for version in ["1", "short", "2"] {
         std::fs::write(context.join("version"), version).unwrap();
         let archive = directory.join(format!("replaced-{version}.tar"));
         let build = Build::read(BuildRequest {
@@ -177,6 +177,15 @@ async fn a_replaced_image_is_usable(runtime: &dyn Runtime, directory: &Path) {
             ..BuildRequest::default()
         });
         build.unwrap().run(&BTreeMap::new(), &archive, &mut |_| {}).unwrap();
+        if version == "short" {
+            // skopeo writes the name as its user spells it. The padding keeps the size of the index.
+            let script = r#"s|"docker.io/library/replaced|                  "replaced|g"#;
+            let edit = std::process::Command::new("sed")
+                .args(["-i", script])
+                .arg(&archive)
+                .status();
+            assert!(edit.unwrap().success());
+        }
         runtime.import_image(&archive).await.unwrap();
         let newer = || async { runtime.image(IMAGE).await.unwrap().filter(|found| found.id != id) };
         let listed = eventually("the image is listed", newer).await;

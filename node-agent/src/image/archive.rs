@@ -37,6 +37,8 @@ struct Section {
 pub struct ArchiveImage {
     /// Full names.
     pub names: Vec<String>,
+    /// Name in an OCI index, if it is not a full one. containerd records it unchanged, and pods do not find it.
+    pub(crate) short_name: Option<String>,
     /// Id: the hexadecimal SHA-256 of the configuration.
     pub id: String,
     /// Digest of its manifest or index, with `sha256:`. It covers all content. Archives of `docker save` can lack it.
@@ -259,11 +261,10 @@ impl Archive {
         // The second one is often only a tag.
         let reference = || annotation("org.opencontainers.image.ref.name").filter(|name| name.contains([':', '/']));
         let name = annotation("io.containerd.image.name").or_else(reference);
+        let full_name = name.as_deref().map(super::normalise).transpose()?;
         Ok(ArchiveImage {
-            names: name
-                .into_iter()
-                .map(|name| super::normalise(&name))
-                .collect::<Result<_, _>>()?,
+            short_name: name.filter(|name| Some(name) != full_name.as_ref()),
+            names: Vec::from_iter(full_name),
             id: hex_of(&manifest.config.digest)?.to_owned(),
             digest: Some(descriptor.digest.clone()),
             architecture: config.architecture,
@@ -314,6 +315,7 @@ impl Archive {
         Ok(ArchiveImage {
             names: names.map(|name| super::normalise(name)).collect::<Result<_, _>>()?,
             id: hex::encode(Sha256::digest(&configuration)),
+            short_name: None,
             digest: None,
             architecture: config.architecture,
             settings: config.config.unwrap_or_default(),

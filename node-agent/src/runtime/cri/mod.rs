@@ -490,6 +490,15 @@ impl CriRuntime {
         run_tool(&self.socket, operation, arguments).await.map(drop)
     }
 
+    /// Renames an image. An older image loses the new name.
+    async fn rename_image(&self, old: &str, new: &str) -> Result<(), RuntimeError> {
+        const OPERATION: &str = "renaming an image";
+        let tag = ["images", "tag", "--force", "--", old, new].map(OsStr::new);
+        self.containerd_tool(OPERATION, &tag).await?;
+        self.containerd_tool(OPERATION, &["images", "rm", "--", old].map(OsStr::new))
+            .await
+    }
+
     async fn present_image(&self, image: &str) -> Result<ImageInfo, RuntimeError> {
         self.image(image).await?.ok_or_else(|| RuntimeError::NotFound {
             what: format!("image {image:?}"),
@@ -827,11 +836,8 @@ impl Runtime for CriRuntime {
 
     async fn import_image(&self, archive: &Path) -> Result<Vec<String>, RuntimeError> {
         let (path, parsed) = (archive.to_owned(), archive.to_owned());
-        let names = tokio::task::spawn_blocking(move || {
-            let images = crate::image::Archive::open(&parsed)?.images()?;
-            Ok::<_, crate::image::ImageError>(images.into_iter().flat_map(|image| image.names).collect())
-        });
-        let names: Vec<String> = names.await.map_err(|error| RuntimeError::Failed {
+        let images = tokio::task::spawn_blocking(move || crate::image::Archive::open(&parsed)?.images());
+        let images = images.await.map_err(|error| RuntimeError::Failed {
             operation: "importing an image",
             message: error.to_string(),
         })??;
@@ -842,7 +848,13 @@ impl Runtime for CriRuntime {
             imported.map(|()| true)
         };
         self.unpack_and_sync(Box::pin(import)).await??;
-        Ok(names)
+        let renamed = images
+            .iter()
+            .filter_map(|image| image.short_name.as_ref().zip(image.names.first()));
+        for (short, full) in renamed.collect::<BTreeMap<_, _>>() {
+            self.rename_image(short, full).await?;
+        }
+        Ok(images.into_iter().flat_map(|image| image.names).collect())
     }
 
     /// Mounts a snapshot of the image, so that this also works with versions of containerd that have no image volumes.
