@@ -45,6 +45,7 @@ mod relay;
 mod reload;
 mod resolve;
 mod resources;
+mod restore;
 mod rollout;
 mod scratch;
 mod screen;

@@ -15,30 +15,7 @@ use crate::object::Object;
 use crate::outcomes::Outcomes;
 use crate::output::say;
 use crate::resolve::{Discovery, api_version, reference};
-
-/// Types that others need when they are created, or that protect them.
-const FIRST: [&str; 5] = [
-    "configmaps",
-    "networkpolicies",
-    "persistentvolumeclaims",
-    "roles",
-    "secrets",
-];
-
-/// Types that need others, or that could refuse objects which were there before them. Workloads follow the limits for their new pods.
-const LAST: [&str; 11] = [
-    "endpoints",
-    "pods",
-    "limitranges",
-    "resourcequotas",
-    "replicationcontrollers",
-    "replicasets",
-    "deployments",
-    "statefulsets",
-    "daemonsets",
-    "jobs",
-    "cronjobs",
-];
+use crate::restore::{has_controller, has_finished, rank};
 
 impl Undo<'_> {
     /// Creates the content that a holder had at `revision`, and leaves existing objects alone. One object's failure does not stop the
@@ -153,56 +130,6 @@ impl Undo<'_> {
                 None | Some("") => return Ok(objects),
                 Some(token) => start = format!("continue={token}"),
             }
-        }
-    }
-}
-
-/// Returns the place of a type in the order of creation.
-fn rank(plural: &str) -> usize {
-    match LAST.iter().position(|last| *last == plural) {
-        Some(position) => 3 + position,
-        // The Secret with a token is deleted if its account is missing.
-        None if plural == "serviceaccounts" => 0,
-        None => 1 + usize::from(!FIRST.contains(&plural)),
-    }
-}
-
-fn has_controller(object: &Object) -> bool {
-    let mut owners = object.list("/metadata/ownerReferences").iter();
-    owners.any(|owner| owner["controller"] == true)
-}
-
-fn has_finished(object: &Object) -> bool {
-    match (object.api_version(), object.kind()) {
-        ("v1", "Pod") => object.has_finished(),
-        ("batch/v1", "Job") => object.list("/status/conditions").iter().any(|condition| {
-            matches!(condition["type"].as_str(), Some("Complete" | "Failed")) && condition["status"] == "True"
-        }),
-        _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_finished_job_does_not_run_again() {
-        for (condition, expected) in [("Complete", true), ("Failed", true), ("Suspended", false)] {
-            let status = json!({"conditions": [{"type": condition, "status": "True"}]});
-            let job = Object::new(json!({"apiVersion": "batch/v1", "kind": "Job", "status": status}));
-            assert_eq!(has_finished(&job.unwrap()), expected, "{condition}");
-        }
-    }
-
-    #[test]
-    fn limits_come_before_workloads() {
-        for workload in ["deployments", "statefulsets", "jobs"] {
-            let order = ["secrets", "services", "pods", "limitranges", "resourcequotas", workload];
-            assert!(order.map(rank).is_sorted(), "{workload}");
         }
     }
 }

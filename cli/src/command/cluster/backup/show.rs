@@ -13,12 +13,10 @@ use crate::object::Object;
 use crate::output::table::Table;
 use crate::output::{Format, OutputArgs, neat, print, print_objects, tell_none_found, warn};
 use crate::resolve::Discovery;
+use crate::restore::{has_controller, has_finished, rank};
 
 /// Resources that the cluster writes itself, without an owner.
 const NOT_WRITTEN_BY_PEOPLE: [&str; 5] = ["endpoints", "events", "ipaddresses", "leases", "nodes"];
-
-/// Resources that others need, in the order in which they must be applied.
-const FIRST: [&str; 3] = ["customresourcedefinitions", "namespaces", "serviceaccounts"];
 
 /// Flags of `cluster backup show`.
 #[derive(Debug, Args)]
@@ -98,8 +96,7 @@ fn wanted(kinds: Vec<&'static KindInfo>, words: &[String], namespace: &str) -> R
             };
             all.push(Wanted { kind, names });
         }
-        let rank = |wanted: &Wanted| FIRST.iter().position(|first| *first == wanted.kind.plural);
-        all.sort_by_key(|wanted| rank(wanted).unwrap_or(FIRST.len()));
+        all.sort_by_key(|wanted| rank(wanted.kind.plural));
         return Ok(all);
     }
     for target in Discovery::default().with(kinds.iter().copied()).targets(words)? {
@@ -128,6 +125,9 @@ fn find(backup: &BackupObjects, words: &[String], namespace: &str) -> Result<(Ve
             missing.retain(|wanted| wanted != name);
             match value.and_then(|value| Object::new(value).map_err(|error| error.to_string())) {
                 Ok(object) if words.is_empty() && has_controller(&object) => {}
+                Ok(object) if words.is_empty() && has_finished(&object) => {
+                    tell!("{} left out: it had finished, and would run again", object.title());
+                }
                 Ok(object) => objects.push(object),
                 Err(reason) => unreadable.push(reason),
             }
@@ -139,11 +139,6 @@ fn find(backup: &BackupObjects, words: &[String], namespace: &str) -> Result<(Ve
         }
     }
     Ok((objects, unreadable))
-}
-
-fn has_controller(object: &Object) -> bool {
-    let mut owners = object.list("/metadata/ownerReferences").iter();
-    owners.any(|owner| owner["controller"] == true)
 }
 
 fn table(objects: &[Object]) -> String {
