@@ -89,6 +89,8 @@ pub(crate) const RUNTIME_PING_PERIOD: Duration = Duration::from_secs(60);
 pub(crate) const RUNTIME_CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for which the runtime may take longer than the grace period to stop a container. Then the agent kills it.
 pub(crate) const STOP_OVERRUN_MAX: Duration = Duration::from_secs(5);
+/// Time after its grace period for which a deleted pod keeps others from its `ReadWriteOnce` claims. It may never end.
+pub(crate) const CLAIM_OVERRUN_MAX: Duration = Duration::from_secs(15);
 /// Time in which a container's shim notices that its process has ended. Then the agent kills the shim.
 pub(crate) const REAP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the sizes of all writable layers in one call. Then the agent asks for each sandbox.

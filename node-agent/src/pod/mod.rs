@@ -188,7 +188,7 @@ pub(crate) struct Observed {
     pub(crate) journal: PodJournal,
     pub(crate) images: BTreeMap<String, ImageObservation>,
     pub(crate) volumes: VolumeObservation,
-    /// A `ReadWriteOncePod` claim of the pod that another pod holds.
+    /// A claim of the pod that another pod holds.
     pub(crate) taken_claim: Option<String>,
     /// Last operation of each container, if it failed. The pod itself has an empty key.
     pub(crate) failures: BTreeMap<String, Failure>,

@@ -1,8 +1,9 @@
 //! Removes the directories of deleted volumes, and reports them to the cluster. Renews the tokens in volumes.
-//! Keeps a second pod from a `ReadWriteOncePod` claim.
+//! Keeps a second pod from a `ReadWriteOncePod` claim, and from the claims of a deleted pod that still runs.
 
 use super::Driver;
 use crate::agent::pods::PodState;
+use crate::limits;
 use crate::paths::{Layout, blocking};
 use crate::pod::containers::may_run;
 use crate::pod::spec::spec_of;
@@ -10,11 +11,15 @@ use crate::pod::{References, VolumeObservation};
 use crate::runtime::{ContainerState, SandboxState};
 use crate::session::connection::Cluster;
 use crate::session::reporter::retry_delay;
+use crate::time::Tick;
 use crate::volume::persistent;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use trireme_proto::api::core::v1::PersistentVolume;
 use trireme_proto::v1;
+
+const ONE_POD: &str = "ReadWriteOncePod";
+const ONE_NODE: &str = "ReadWriteOnce";
 
 impl Driver {
     /// Lets the volumes with tokens that are due be written again.
@@ -28,11 +33,11 @@ impl Driver {
         }
     }
 
-    /// Makes a new pod wait for its `ReadWriteOncePod` claims. The scheduler does not see a pod that was deleted by force, and does not
+    /// Makes a new pod wait for claims that others hold. The scheduler does not see a pod that was deleted by force, and does not
     /// check one that is created with `nodeName`.
-    pub(super) fn find_taken_claim(&mut self, uid: &str) {
+    pub(super) fn find_taken_claim(&mut self, uid: &str, now: Tick) {
         let Some(state) = self.pods.get(uid) else { return };
-        let taken = taken_claim(state, self.pods.values(), &self.world.references);
+        let taken = taken_claim(state, self.pods.values(), &self.world.references, now);
         if let Some(state) = self.pods.get_mut(uid) {
             state.observed.taken_claim = taken;
         }
@@ -62,26 +67,47 @@ impl Driver {
     }
 }
 
-/// Returns a `ReadWriteOncePod` claim of the pod that another pod holds. A pod that is up never waits.
+/// Returns a claim of the pod that another pod holds. A pod that is up never waits.
 fn taken_claim<'a>(
     state: &PodState,
     pods: impl Iterator<Item = &'a PodState>,
     references: &References,
+    now: Tick,
 ) -> Option<String> {
     if is_up(state) {
         return None;
     }
     let namespace = &state.identity.namespace;
-    let is_exclusive =
-        |claim: &String| persistent::bound_volume(references, namespace, claim).is_some_and(is_for_one_pod);
-    let wanted: BTreeSet<String> = claims_of(state).filter(is_exclusive).collect();
-    let first = wanted.first()?;
-    pods.filter(|other| other.identity.namespace == *namespace && holds_claims_against(other, state))
-        .find_map(|holder| match holder.pod {
-            Some(_) => claims_of(holder).find(|claim| wanted.contains(claim)),
-            // A deleted pod without object may name any claim.
-            None => (!holder.is_assigned).then(|| first.clone()),
+    let with_volume =
+        |claim: String| persistent::bound_volume(references, namespace, &claim).map(|volume| (claim, volume));
+    let wanted: BTreeMap<String, &PersistentVolume> = claims_of(state).filter_map(with_volume).collect();
+    let has_exclusive = wanted.values().any(|volume| has_mode(volume, ONE_POD));
+    pods.filter(|other| has_exclusive || !other.is_assigned)
+        .filter(|other| other.identity.namespace == *namespace && holds_claims_against(other, state))
+        .find_map(|holder| {
+            let is_unseen = stops_unseen(holder, now);
+            let is_predecessor = holder.identity.name == state.identity.name;
+            let is_held = |claim: &String| {
+                wanted.get(claim).is_some_and(|volume| {
+                    has_mode(volume, ONE_POD) || (is_unseen && (is_predecessor || has_mode(volume, ONE_NODE)))
+                })
+            };
+            match holder.pod {
+                Some(_) => claims_of(holder).find(is_held),
+                None if holder.is_assigned => None,
+                // A deleted pod without object may name any claim.
+                None => claims_of(state).find(is_held),
+            }
         })
+}
+
+/// Returns true if a pod is in its grace period, but the cluster no longer has it: after a restore or a forced deletion. No
+/// controller waits for its end then.
+fn stops_unseen(state: &PodState, now: Tick) -> bool {
+    let termination = state.observed.journal.termination;
+    !state.is_assigned
+        && state.observed.containers.iter().any(may_run)
+        && termination.is_none_or(|end| now < end.kill_at.plus(limits::CLAIM_OVERRUN_MAX))
 }
 
 /// Returns true if `waiter` must leave common claims to `holder`. A pod holds all its claims from the decision on its first sandbox
@@ -105,9 +131,9 @@ fn claims_of(state: &PodState) -> impl Iterator<Item = String> {
     volumes.filter_map(|volume| persistent::claim_name(&state.identity.name, volume))
 }
 
-fn is_for_one_pod(volume: &PersistentVolume) -> bool {
+fn has_mode(volume: &PersistentVolume, wanted: &str) -> bool {
     let mut modes = volume.spec.iter().flat_map(|spec| &spec.access_modes);
-    modes.any(|mode| mode == "ReadWriteOncePod")
+    modes.any(|mode| mode == wanted)
 }
 
 /// Returns true while a container of the pod may run or be starting.
@@ -160,13 +186,11 @@ async fn remove(layout: Layout, cluster: Cluster, volume: Arc<PersistentVolume>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::Finish;
+    use crate::journal::{Finish, Termination};
     use crate::runtime::fake::FakeRuntime;
     use crate::runtime::{ContainerConfig, Runtime as _, SandboxConfig};
     use serde_json::json;
     use trireme_proto::json::decode_value;
-
-    const ONE_POD: &str = "ReadWriteOncePod";
 
     fn pod(uid: &str, claim: &str) -> PodState {
         let object = json!({"spec": {"volumes": [{"persistentVolumeClaim": {"claimName": claim}}]}});
@@ -199,7 +223,7 @@ mod tests {
         references
             .volumes
             .insert("disk".to_owned(), decode_value(&volume).unwrap().value);
-        let waits = |state: &&PodState| taken_claim(state, pods.iter(), &references).is_some();
+        let waits = |state: &&PodState| taken_claim(state, pods.iter(), &references, Tick::default()).is_some();
         pods.iter()
             .filter(waits)
             .map(|state| state.identity.uid.as_str())
@@ -212,7 +236,7 @@ mod tests {
         assert_eq!(waiting(&pods, ONE_POD), "");
         pods[1].observed.journal.sandbox_attempts = 1;
         assert_eq!(waiting(&pods, ONE_POD), "a");
-        assert_eq!(waiting(&pods, "ReadWriteOnce"), "");
+        assert_eq!(waiting(&pods, ONE_NODE), "");
         pods[0].observed.journal.sandbox_attempts = 1;
         assert_eq!(waiting(&pods, ONE_POD), "b");
         pods[0].identity.namespace = "other".to_owned();
@@ -240,6 +264,24 @@ mod tests {
         for ended in [ContainerState::Exited, ContainerState::Lost] {
             pods[0].observed.containers[0].state = ended;
             assert_eq!(waiting(&pods, ONE_POD), "");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_pod_that_the_cluster_has_forgotten_holds_its_claim_for_its_grace_period() {
+        let mut pods = [running("a", "data").await, pod("b", "data")];
+        let by_mode = |pods: &[PodState]| [ONE_POD, ONE_NODE, "ReadWriteMany"].map(|mode| waiting(pods, mode));
+        assert_eq!(by_mode(&pods), ["b", "", ""]);
+        pods[0].is_assigned = false;
+        assert_eq!(by_mode(&pods), ["b", "b", "b"], "both have one name");
+        pods[0].identity.name = "other".to_owned();
+        let now = Tick::default();
+        for (kill_at, expected) in [(now, "b"), (now.minus(limits::CLAIM_OVERRUN_MAX), "")] {
+            pods[0].observed.journal.termination = Some(Termination {
+                requested_at: kill_at,
+                kill_at,
+            });
+            assert_eq!(by_mode(&pods), ["b", expected, ""]);
         }
     }
 

@@ -333,7 +333,7 @@ impl<'a> Machine<'a> {
     /// Returns `None` if the volumes are ready, else the operation that they need, if any.
     fn volumes_step(&mut self, pod: &Pod) -> Option<Option<Operation>> {
         if let Some(claim) = &self.input.observed.taken_claim {
-            let message = format!("claim {claim:?} is ReadWriteOncePod, and another pod uses it");
+            let message = format!("another pod on the node still uses claim {claim:?}");
             self.wake(self.input.now.tick.plus(limits::RELIST_PERIOD));
             return self.wait_for_volumes(&message);
         }
