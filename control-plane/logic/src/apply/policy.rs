@@ -7,7 +7,10 @@ use super::{
     extract::{InvalidConfig, check_config},
     merge::merge,
 };
-use crate::fields::{FieldTypes, types::Type};
+use crate::fields::{
+    FieldTypes,
+    types::{Type, is_granular},
+};
 
 /// Reason why a policy's configuration cannot be merged.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +68,7 @@ fn find_in_value(field: &FieldSchema, value: &Value, path: &str, found: &mut Vec
         return;
     };
     if let Value::Object(fields) = value {
-        if message.atomic || (field.atomic && field.shape == Shape::Single) {
+        if (message.atomic && !is_granular(field)) || (field.atomic && field.shape == Shape::Single) {
             found.push(path.to_owned());
         }
         find_atomics(message, fields, path, found);

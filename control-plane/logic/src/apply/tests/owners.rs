@@ -302,3 +302,14 @@ fn a_first_apply_to_the_status_gives_the_spec_an_owner() {
         .apply("drainer", json!({}));
     assert_eq!(server.value("/spec"), spec);
 }
+
+#[test]
+fn a_reserved_volume_keeps_the_uid_that_the_binder_adds() {
+    let config = json!({"spec": {"claimRef": {"namespace": "shop", "name": "data"}}});
+    let mut server = Server::new("", "PersistentVolume");
+    server
+        .apply("helm", config.clone())
+        .patch_part(Server::object(), None, json!({"spec": {"claimRef": {"uid": "1"}}}))
+        .apply("helm", config);
+    assert_eq!(server.live.expect("a volume")["spec"]["claimRef"]["uid"], "1");
+}

@@ -78,7 +78,8 @@ impl<'w> Pass<'w> {
         let reference = volume.and_then(|volume| storage::volume_spec(volume).claim_ref.as_ref());
         match (volume, reference) {
             (Some(volume), None) => self.bind_again(volume),
-            (Some(volume), Some(reference)) if reference.uid == owners::uid_of(self.claim) => self.bind(volume),
+            // A replacement of the volume by its manifest drops the uid.
+            (Some(volume), Some(_)) if storage::is_reserved_for(volume, self.claim) => self.bind(volume),
             (Some(_), Some(_)) => self.lose(
                 "ClaimMisbound",
                 "Two claims are bound to the same volume, this one is bound incorrectly",

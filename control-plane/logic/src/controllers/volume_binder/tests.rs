@@ -299,6 +299,13 @@ fn a_volume_waits_for_the_claim_that_a_user_named() {
     let volume = harness.get::<PersistentVolume>("", "reserved");
     assert!(!metadata_of(volume).annotations.contains_key(BOUND_BY_CONTROLLER));
     assert!(!storage::volume_spec(volume).claim_ref.as_ref().unwrap().uid.is_empty());
+
+    harness.change::<PersistentVolume>("", "reserved", |volume| {
+        volume.spec.as_mut().unwrap().claim_ref.as_mut().unwrap().uid.clear();
+    });
+    harness.settle();
+    assert_eq!(state_of(&harness, "data").0, "Bound");
+    assert_eq!(storage::volume_phase(harness.get("", "reserved")), "Bound");
 }
 
 #[test]
