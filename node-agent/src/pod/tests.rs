@@ -2083,6 +2083,17 @@ fn containers_share_the_room_for_messages() {
 }
 
 #[test]
+fn a_pod_whose_deletion_is_taken_back_forgets_its_grace_period() {
+    let mut world = World::new(mk_pod("Always", vec![mk_container("app")]));
+    let past = Tick::default();
+    world.observed.journal.termination = Some(crate::journal::Termination {
+        requested_at: past,
+        kill_at: past,
+    });
+    assert_eq!(world.plan().journal.termination, None);
+}
+
+#[test]
 fn a_pod_waits_for_a_taken_claim() {
     let mut world = World::new(mk_pod("Always", vec![mk_container("app")]));
     world.observed.taken_claim = Some("data".to_owned());

@@ -229,6 +229,8 @@ impl<'a> Machine<'a> {
         if self.journal.finished.is_some() {
             return self.wind_down(pod);
         }
+        // A restore can take a deletion back. The next one has its own grace period.
+        self.journal.termination = None;
         self.end_interrupted_starts(pod);
         self.journal.has_data = true;
         let (node, mut volumes) = (self.input.node, spec_of(pod).volumes.iter());
