@@ -203,18 +203,31 @@ fn rules_in(authorizer: &Authorizer, user: &UserInfo, namespace: &str) -> Subjec
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use serde_json::{Value, json};
+    use futures::FutureExt;
+    use serde_json::{Value, from_value, json};
     use trireme_logic::{
         kinds::review_by_resource,
         world::{Mutation, World},
     };
     use trireme_proto::{
-        api::rbac::v1::{ClusterRole, RoleBinding},
+        api::rbac::v1::{ClusterRole, ClusterRoleBinding, RoleBinding},
         v1::Encoding,
     };
+    use trireme_store::LocalKv;
 
     use super::*;
-    use crate::{admission::Validation, auth::Peer, pki::Subject, status::Reason};
+    use crate::{
+        admission::{Validation, ops_of},
+        auth::{AuthenticationConfig, Authenticators, Peer},
+        environment::testing::manual,
+        pki::{Subject, TokenKeys},
+        registry::{
+            DeleteOptions, Registry,
+            tests::{lagging::returning_replica, node_permit, system},
+            world_cache::WorldCache,
+        },
+        status::Reason,
+    };
 
     fn ask(
         subject: Option<Subject>,
@@ -320,8 +333,8 @@ mod tests {
         let binding = json!({"metadata": {"name": "all", "namespace": "shop", "uid": "2"},
             "roleRef": {"kind": "ClusterRole", "name": "all"}, "subjects": [{"kind": "User", "name": "ann"}]});
         let objects: Vec<Arc<dyn Object>> = vec![
-            Arc::new(serde_json::from_value::<ClusterRole>(role).expect("a role")),
-            Arc::new(serde_json::from_value::<RoleBinding>(binding).expect("a binding")),
+            Arc::new(from_value::<ClusterRole>(role).expect("a role")),
+            Arc::new(from_value::<RoleBinding>(binding).expect("a binding")),
         ];
         let (mut world, authorizer) = (World::new(), Arc::<Authorizer>::default());
         for (revision, object) in (1..).zip(objects) {
@@ -385,5 +398,44 @@ mod tests {
             let error = ask(subject, "shop", question, &body).expect_err("refused");
             assert_eq!(error.reason(), reason, "{question:?} {body}: {error}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_returning_server_answers_no_review_after_its_binding_is_deleted() {
+        let (kv, (_, environment), system) = (Arc::new(LocalKv::new()), manual(), system());
+        let current = Registry::start(kv.clone(), environment.clone());
+        current.bootstrap().await.expect("the namespaces are created");
+        let rule = json!({"apiGroups": ["*"], "resources": ["tokenreviews"], "verbs": ["create"]});
+        let role = from_value::<ClusterRole>(json!({"metadata": {"name": "ask"}, "rules": [rule]}));
+        let binding = from_value::<ClusterRoleBinding>(json!({"metadata": {"name": "ask"},
+            "roleRef": {"kind": "ClusterRole", "name": "ask"}, "subjects": [{"kind": "User", "name": "ann"}]}));
+        let objects: [Box<dyn Object>; 2] = [Box::new(role.expect("a role")), Box::new(binding.expect("a binding"))];
+        for object in objects.map(Decoded::internal) {
+            current.create(&system, object, false).await.expect("created");
+        }
+        let (world, replica) = (WorldCache::new(), returning_replica(kv.clone()));
+        tokio::spawn(world.clone().follow(kv));
+        world.wait_for(replica.applied_revision()).await.expect("reached");
+        let behind = Registry::start(replica.clone(), environment.clone());
+        let keys = TokenKeys::start(replica.clone(), vec!["secret"], environment.clone());
+        let authenticators = Authenticators::new(AuthenticationConfig::default()).expect("none");
+        let tokens = AccountTokens::new(replica, world, (keys, authenticators), &behind);
+        let ann = node_permit("n1").identity().acting_as(UserInfo {
+            username: "ann".to_owned(),
+            ..UserInfo::default()
+        });
+        let ann = ann.authorized_by(tokens.authorizer().clone());
+        let review = from_value::<TokenReview>(json!({"spec": {"token": "a"}})).expect("a review");
+        let review = Decoded::internal(Box::new(review));
+
+        let mut answered = Box::pin(answer(&ann, "", review, &tokens, environment.now()));
+        assert!(answered.as_mut().now_or_never().is_none());
+        let ops = ops_of("rbac.authorization.k8s.io", "clusterrolebindings");
+        let (key, options) = (ObjectKey::new("", "ask"), DeleteOptions::default());
+        current.delete(&system, ops, &key, &options).await.expect("deleted");
+        assert_eq!(
+            answered.await.err().map(|error| error.reason()),
+            Some(Reason::Forbidden)
+        );
     }
 }

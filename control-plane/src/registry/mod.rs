@@ -63,7 +63,7 @@ pub(crate) mod working_memory;
 pub(crate) mod world_cache;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::sync::{
     Arc, OnceLock,

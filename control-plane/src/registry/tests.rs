@@ -12,7 +12,7 @@ mod evicting;
 mod flow_control;
 mod growth;
 mod history;
-mod lagging;
+pub(crate) mod lagging;
 mod listing;
 mod migrating;
 mod nodes;
@@ -107,7 +107,7 @@ impl Harness {
     }
 }
 
-fn system() -> Permit {
+pub(crate) fn system() -> Permit {
     Permit::system("test", None)
 }
 
@@ -163,7 +163,7 @@ fn owners(stored: &Stored) -> Vec<String> {
     object.metadata().managed_fields.iter().map(line).collect()
 }
 
-fn node_permit(name: &str) -> Permit {
+pub(crate) fn node_permit(name: &str) -> Permit {
     let peer = Peer::for_tests(Some(Subject::Node(name.to_owned())));
     Permit::node(peer.identity().expect("a node").clone()).expect("a node")
 }

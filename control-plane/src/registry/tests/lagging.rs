@@ -2,14 +2,8 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use futures::FutureExt;
-use serde_json::{from_value, json};
 use tokio::sync::watch;
-use trireme_proto::api::{
-    authentication::v1::{TokenReview, UserInfo},
-    core::v1::Namespace,
-    rbac::v1::{ClusterRole, ClusterRoleBinding},
-};
+use trireme_proto::api::{authentication::v1::UserInfo, core::v1::Namespace};
 use trireme_store::kv::{
     Consistency, Freshness, HashKv, KvError, Leadership, RangeRequest, RangeResponse, Revision, Txn, TxnResponse,
     WatchBatch, WatchRequest, Watcher,
@@ -21,8 +15,7 @@ use super::{
 };
 use crate::{
     admission::admit::{AdmissionContext, QuotaState},
-    auth::{AuthenticationConfig, Authenticators, Credentials},
-    handlers::{AccountTokens, answer_review},
+    auth::Credentials,
     pki::TokenKeys,
     registry::{DeleteOptions, ReportOutcome, world_cache::WorldCache},
 };
@@ -38,6 +31,15 @@ struct LaggingKv {
 
 fn current_since(revision: Revision) -> Freshness {
     Freshness::lasting(Duration::from_hours(1)).after(None, revision)
+}
+
+/// Returns a replica that was without contact until the next write.
+pub(crate) fn returning_replica(inner: Arc<LocalKv>) -> Arc<dyn Kv> {
+    Arc::new(LaggingKv {
+        contact: watch::Sender::new(Some(current_since(inner.applied_revision() + 1))),
+        frozen_at: Arc::default(),
+        inner,
+    })
 }
 
 /// A watcher that gets no events while its replica lags.
@@ -425,44 +427,6 @@ async fn a_secret_waits_for_the_revocation_of_keys_before_it() {
             revoke_older.then_some(Reason::Unauthorized)
         );
     }
-}
-
-#[tokio::test]
-async fn a_returning_server_answers_no_review_after_its_binding_is_deleted() {
-    const RBAC: &str = "rbac.authorization.k8s.io";
-    let pair = Pair::new().await;
-    let rule = json!({"apiGroups": ["*"], "resources": ["tokenreviews"], "verbs": ["create"]});
-    let role = from_value::<ClusterRole>(json!({"metadata": {"name": "ask"}, "rules": [rule]}));
-    let binding = from_value::<ClusterRoleBinding>(json!({"metadata": {"name": "ask"},
-        "roleRef": {"kind": "ClusterRole", "name": "ask"}, "subjects": [{"kind": "User", "name": "ann"}]}));
-    pair.current.create(role.expect("a role")).await.expect("created");
-    pair.current.create(binding.expect("a binding")).await.expect("created");
-    let (world, environment) = (WorldCache::new(), pair.behind.environment());
-    tokio::spawn(world.clone().follow(pair.current.kv.clone()));
-    world.wait_for(pair.current.revision()).await.expect("reached");
-    let keys = TokenKeys::start(pair.lag.clone(), vec!["secret"], environment.clone());
-    let authenticators = Authenticators::new(AuthenticationConfig::default()).expect("none");
-    let tokens = AccountTokens::new(pair.lag.clone(), world, (keys, authenticators), &pair.behind);
-    let ann = node_permit("n1").identity().acting_as(UserInfo {
-        username: "ann".to_owned(),
-        ..UserInfo::default()
-    });
-    let ann = ann.authorized_by(tokens.authorizer().clone());
-    let review = from_value::<TokenReview>(json!({"spec": {"token": "a"}})).expect("a review");
-
-    pair.lag
-        .contact
-        .send_replace(Some(current_since(pair.current.revision() + 1)));
-    let review = Decoded::internal(Box::new(review));
-    let mut answer = Box::pin(answer_review(&ann, "", review, &tokens, environment.now()));
-    assert!(answer.as_mut().now_or_never().is_none());
-    let (ops, key) = (ops_of(RBAC, "clusterrolebindings"), ObjectKey::new("", "ask"));
-    let registry = &pair.current.registry;
-    registry
-        .delete(&system(), ops, &key, &DeleteOptions::default())
-        .await
-        .expect("deleted");
-    assert_eq!(reason(answer.await.map(drop)), Reason::Forbidden);
 }
 
 /// Returns a user's permit for the ConfigMaps of `default`.
