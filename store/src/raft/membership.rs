@@ -107,11 +107,20 @@ enum LeaderError {
     Refused(String),
 }
 
+fn not_a_member(id: u64) -> String {
+    format!("server {id} is not a member")
+}
+
 impl Node {
     /// Executes a change through the leader. Returns the server id that it concerns.
     pub(crate) async fn change_members(&self, change: Change) -> Result<u64, MembershipError> {
         let deadline = Instant::now() + limits::MEMBERSHIP_DEADLINE;
         let mut why = "no leader is known".to_owned();
+        let removed = match change {
+            Change::Remove(id) if self.view().member(id).is_some() => Some(id),
+            _ => None,
+        };
+        let mut perhaps_removed = None;
         while Instant::now() < deadline {
             if let Some(stopped) = self.stopped() {
                 return Err(MembershipError::Unavailable(stopped.to_string()));
@@ -127,8 +136,12 @@ impl Node {
             };
             match changed {
                 Ok(id) => return Ok(id),
-                Err(LeaderError::Refused(reason)) => return Err(MembershipError::Refused(reason)),
-                Err(LeaderError::NotLeader(reason)) => why = reason,
+                Err(LeaderError::Refused(reason)) => {
+                    let done = perhaps_removed.filter(|id| reason == not_a_member(*id));
+                    return done.ok_or(MembershipError::Refused(reason));
+                }
+                // The attempt can have succeeded: a leader that removes itself may stop before it responds.
+                Err(LeaderError::NotLeader(reason)) => (why, perhaps_removed) = (reason, removed),
             }
             self.pause(limits::LEADER_RETRY_PAUSE).await;
         }
@@ -238,12 +251,12 @@ impl Node {
                 }
             }
             Change::Update(id, node) => match (view.member(*id), too_much(self.members_beside(*id), node)) {
-                (None, _) => refuse(format!("server {id} is not a member")),
+                (None, _) => refuse(not_a_member(*id)),
                 (Some(_), Some(reason)) => refuse(reason),
                 (Some(member), None) => self.update_member(member, node).await,
             },
             Change::Promote(id) | Change::PromoteReady(id) => match view.member(*id) {
-                None => refuse(format!("server {id} is not a member")),
+                None => refuse(not_a_member(*id)),
                 Some(member) if member.voter => Ok(*id),
                 Some(member) => {
                     let patience = match change {
@@ -259,7 +272,7 @@ impl Node {
             Change::Remove(id) => {
                 let voters = view.members.iter().filter(|member| member.voter).count();
                 let removal = match view.member(*id) {
-                    None => return refuse(format!("server {id} is not a member")),
+                    None => return refuse(not_a_member(*id)),
                     Some(member) if member.voter && voters == 1 => {
                         return refuse(format!(
                             "server {id} is the only voter; removing it would destroy the cluster"
@@ -279,7 +292,7 @@ impl Node {
             Change::TransferLeadership(to) => match view.member(*to) {
                 Some(member) if member.voter => self.hand_over(*to).await,
                 Some(_) => refuse(format!("server {to} is a learner; promote it before it can lead")),
-                None => refuse(format!("server {to} is not a member")),
+                None => refuse(not_a_member(*to)),
             },
         }
     }
