@@ -158,8 +158,8 @@ pub const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
 pub const RELAY_PERIOD: Duration = Duration::from_secs(5);
 /// Pause between probes of the direct route during that time.
 pub const RELAY_PROBE_PAUSE: Duration = Duration::from_millis(100);
-/// Time without probes of a leader after one has ended a relay.
-pub const RELAY_PROBE_BACKOFF: Duration = Duration::from_secs(60);
+/// Padding of such a probe. It fills a jumbo frame, so a link that drops only large packets does not pass.
+pub const RELAY_PROBE_PADDING_BYTES: usize = 10 * 1024;
 /// Time that a request in flight waits for a leader that became unreachable.
 pub const LINK_LOST_GRACE: Duration = Duration::from_secs(5);
 /// Time that a result from another server waits for the local replica, which the leader may not reach either.

@@ -143,6 +143,11 @@ impl Node {
 
     /// As a follower: asks the leader, but only while it leads.
     pub(crate) async fn ask_read_index(&self, route: &Route) -> Result<u64, String> {
+        self.ask_padded(route, 0).await
+    }
+
+    /// Asks with a request that is `padding_bytes` larger than needed.
+    pub(super) async fn ask_padded(&self, route: &Route, padding_bytes: usize) -> Result<u64, String> {
         let server = route.server;
         let mut pick = self
             .pool
@@ -150,7 +155,10 @@ impl Node {
             .map_err(|error| error.to_string())?;
         let mut cluster = self.views.cluster.clone();
         let deposed = cluster.wait_for(|view| view.leader != Some(route.leader));
-        let request = proto::ReadIndexRequest { pass_on: route.pass_on };
+        let request = proto::ReadIndexRequest {
+            pass_on: route.pass_on,
+            padding: vec![0; padding_bytes].into(),
+        };
         let answer = tokio::select! {
             answer = pick.client.read_index(request) => answer,
             _ = deposed => return Err("the leader changed".into()),

@@ -102,14 +102,9 @@ impl Routes {
         let is_used = |relay: &Option<Relay>| relay.is_some_and(|relay| relay.since.elapsed() < limits::RELAY_PERIOD);
         loop {
             // The sender lives as long as `self`.
-            let probed = relay.wait_for(is_used).await.ok().and_then(|relay| *relay);
+            let _ = relay.wait_for(is_used).await;
             tokio::time::sleep(limits::RELAY_PROBE_PAUSE).await;
             ask_directly().await;
-            if let Some(ended) = probed.filter(|_| relay.borrow().is_none()) {
-                // A link that drops only large packets passes each probe.
-                let other_leader = relay.wait_for(|relay| relay.is_some_and(|relay| relay.leader != ended.leader));
-                let _ = tokio::time::timeout(limits::RELAY_PROBE_BACKOFF, other_leader).await;
-            }
         }
     }
 
@@ -149,7 +144,7 @@ impl Node {
         let ask_directly = move || async move {
             if let Some(direct) = self.route_of_another(true) {
                 // The call records its result in the routes.
-                let _ = self.ask_read_index(&direct).await;
+                let _ = self.ask_padded(&direct, limits::RELAY_PROBE_PADDING_BYTES).await;
             }
         };
         self.routes.probe_while_relayed(ask_directly).await
@@ -260,21 +255,6 @@ mod tests {
         });
         let _ = tokio::time::timeout(limits::RELAY_PERIOD * 3, probing).await;
         assert!(route(&routes, 3).pass_on);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_probe_ends_no_relay_that_was_needed_again_at_once() {
-        let routes = Routes::default();
-        let direct = route(&routes, 3);
-        let mut probing = std::pin::pin!(routes.probe_while_relayed(|| async { routes.note_success(&direct) }));
-        for _ in 0..2 {
-            for is_relayed in [false, true] {
-                routes.note_failure(&direct);
-                let _ = tokio::time::timeout(limits::RELAY_PROBE_PAUSE * 5, &mut probing).await;
-                assert_eq!(route(&routes, 3).pass_on, is_relayed);
-            }
-            tokio::time::advance(limits::RELAY_PROBE_BACKOFF).await;
-        }
     }
 
     #[tokio::test(start_paused = true)]
