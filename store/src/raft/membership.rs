@@ -105,10 +105,8 @@ enum LeaderError {
     NotLeader(String),
     /// A retry cannot help.
     Refused(String),
-}
-
-fn not_a_member(id: u64) -> String {
-    format!("server {id} is not a member")
+    /// The change names this server, which is not a member.
+    NotAMember(u64),
 }
 
 impl Node {
@@ -136,10 +134,11 @@ impl Node {
             };
             match changed {
                 Ok(id) => return Ok(id),
-                Err(LeaderError::Refused(reason)) => {
-                    let done = perhaps_removed.filter(|id| reason == not_a_member(*id));
-                    return done.ok_or(MembershipError::Refused(reason));
+                Err(LeaderError::NotAMember(id)) if perhaps_removed == Some(id) => return Ok(id),
+                Err(LeaderError::NotAMember(id)) => {
+                    return Err(MembershipError::Refused(format!("server {id} is not a member")));
                 }
+                Err(LeaderError::Refused(reason)) => return Err(MembershipError::Refused(reason)),
                 // The attempt can have succeeded: a leader that removes itself may stop before it responds.
                 Err(LeaderError::NotLeader(reason)) => (why, perhaps_removed) = (reason, removed),
             }
@@ -163,6 +162,7 @@ impl Node {
             Ok(Ok(response)) => match response.into_inner().outcome {
                 Some(WireOutcome::ServerId(id)) => Ok(id),
                 Some(WireOutcome::Refused(reason)) => Err(LeaderError::Refused(reason)),
+                Some(WireOutcome::NotAMember(id)) => Err(LeaderError::NotAMember(id)),
                 Some(WireOutcome::NotLeader(no)) => {
                     self.routes.note_refusal(route);
                     Err(LeaderError::NotLeader(no.reason))
@@ -192,6 +192,7 @@ impl Node {
         let outcome = match changed {
             Ok(id) => WireOutcome::ServerId(id),
             Err(LeaderError::Refused(reason)) => WireOutcome::Refused(reason),
+            Err(LeaderError::NotAMember(id)) => WireOutcome::NotAMember(id),
             Err(LeaderError::NotLeader(reason)) => {
                 let leader_id = self.view().leader.unwrap_or(0);
                 WireOutcome::NotLeader(proto::NotLeader { leader_id, reason })
@@ -251,12 +252,12 @@ impl Node {
                 }
             }
             Change::Update(id, node) => match (view.member(*id), too_much(self.members_beside(*id), node)) {
-                (None, _) => refuse(not_a_member(*id)),
+                (None, _) => Err(LeaderError::NotAMember(*id)),
                 (Some(_), Some(reason)) => refuse(reason),
                 (Some(member), None) => self.update_member(member, node).await,
             },
             Change::Promote(id) | Change::PromoteReady(id) => match view.member(*id) {
-                None => refuse(not_a_member(*id)),
+                None => Err(LeaderError::NotAMember(*id)),
                 Some(member) if member.voter => Ok(*id),
                 Some(member) => {
                     let patience = match change {
@@ -272,7 +273,7 @@ impl Node {
             Change::Remove(id) => {
                 let voters = view.members.iter().filter(|member| member.voter).count();
                 let removal = match view.member(*id) {
-                    None => return refuse(not_a_member(*id)),
+                    None => return Err(LeaderError::NotAMember(*id)),
                     Some(member) if member.voter && voters == 1 => {
                         return refuse(format!(
                             "server {id} is the only voter; removing it would destroy the cluster"
@@ -292,7 +293,7 @@ impl Node {
             Change::TransferLeadership(to) => match view.member(*to) {
                 Some(member) if member.voter => self.hand_over(*to).await,
                 Some(_) => refuse(format!("server {to} is a learner; promote it before it can lead")),
-                None => refuse(not_a_member(*to)),
+                None => Err(LeaderError::NotAMember(*to)),
             },
         }
     }
