@@ -48,6 +48,26 @@ async fn a_removed_server_stays_out_wherever_it_is_started() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn two_of_three_servers_move_together() {
+    let mut cluster = Cluster::start(3).await;
+    // The third server lacks a write, so it cannot lead. The moved ones know only each other's old addresses.
+    cluster.stop(3).await;
+    write(&cluster.store(1), put("/old", "x")).await;
+    for id in [1, 2] {
+        cluster.stop(id).await;
+        cluster.move_elsewhere(id);
+    }
+    for id in 1..=3 {
+        cluster.restart(id).await;
+    }
+    cluster
+        .wait("all follow one leader", |cluster| {
+            (1..=3).all(|id| cluster.store(id).is_current())
+        })
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_id_that_was_not_given_out_does_not_join() {
     let cluster = Cluster::start(1).await;
     let node = cluster.config(7).node;

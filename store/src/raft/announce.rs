@@ -92,13 +92,14 @@ async fn announce(node: &Node) {
     }
 }
 
-/// Sends the address to one server. It has an effect only if that server leads.
+/// Sends the address to one server. That server relays it to the leader, which may have moved, too.
 async fn tell(node: &Node, member: &Member) -> bool {
     let Ok(mut pick) = node.pool.get(member.id, &member.peer_address, Purpose::Forward) else {
         return false;
     };
     let change = Change::Update(node.config.server_id, node.config.node.clone());
-    let request = change_to_wire(&change);
+    let mut request = change_to_wire(&change);
+    request.pass_on = true;
     match tokio::time::timeout(limits::APPEND_TIMEOUT, pick.client.change_members(request)).await {
         Ok(Ok(answer)) => matches!(answer.into_inner().outcome, Some(WireOutcome::ServerId(_))),
         Ok(Err(_)) | Err(_) => {
