@@ -61,6 +61,7 @@ pub(crate) struct Field {
     pub(crate) list_type: String,
     pub(crate) list_map_keys: Vec<String>,
     pub(crate) atomic: bool,
+    pub(crate) granular: bool,
     pub(crate) default_value: String,
 }
 
@@ -204,6 +205,7 @@ impl Descriptors {
                         list_type: text("list_type"),
                         list_map_keys: rules.map(|r| texts(r, "list_map_keys")).unwrap_or_default(),
                         atomic: flag("atomic"),
+                        granular: flag("granular"),
                         default_value: text("default_value"),
                     }
                 })

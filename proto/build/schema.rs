@@ -135,7 +135,7 @@ fn write_message(code: &mut String, full_name: &str, message: &Message) {
         };
         let _ = writeln!(
             code,
-            "FieldSchema {{ json_name: {:?}, number: {}, doc: {:?}, shape: Shape::{shape}, value: ValueType::{value}, inline: {}, by_value: {}, optional: {}, always: {}, required: {}, merge_key: {merge_key}, merge: {}, retain_keys: {}, replace: {}, list_type: ListType::{list_type}, list_map_keys: &{:?}, atomic: {}, default_value: {default_value} }},",
+            "FieldSchema {{ json_name: {:?}, number: {}, doc: {:?}, shape: Shape::{shape}, value: ValueType::{value}, inline: {}, by_value: {}, optional: {}, always: {}, required: {}, merge_key: {merge_key}, merge: {}, retain_keys: {}, replace: {}, list_type: ListType::{list_type}, list_map_keys: &{:?}, atomic: {}, granular: {}, default_value: {default_value} }},",
             field.json_name,
             field.number,
             field.doc,
@@ -149,6 +149,7 @@ fn write_message(code: &mut String, full_name: &str, message: &Message) {
             field.replace,
             field.list_map_keys,
             field.atomic,
+            field.granular,
         );
     }
     code.push_str("] };\n");

@@ -77,6 +77,8 @@ pub struct FieldSchema {
     pub list_map_keys: &'static [&'static str],
     /// Server-side apply treats the map or message as one value.
     pub atomic: bool,
+    /// Server-side apply owns the message's fields one by one, although the message is atomic elsewhere.
+    pub granular: bool,
     /// Default value of a scalar that is a key of a list of type `Map`.
     pub default_value: Option<&'static str>,
 }

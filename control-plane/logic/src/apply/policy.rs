@@ -7,10 +7,7 @@ use super::{
     extract::{InvalidConfig, check_config},
     merge::merge,
 };
-use crate::fields::{
-    FieldTypes,
-    types::{Type, is_granular},
-};
+use crate::fields::{FieldTypes, types::Type};
 
 /// Reason why a policy's configuration cannot be merged.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +65,7 @@ fn find_in_value(field: &FieldSchema, value: &Value, path: &str, found: &mut Vec
         return;
     };
     if let Value::Object(fields) = value {
-        if (message.atomic && !is_granular(field)) || (field.atomic && field.shape == Shape::Single) {
+        if (message.atomic && !field.granular) || (field.atomic && field.shape == Shape::Single) {
             found.push(path.to_owned());
         }
         find_atomics(message, fields, path, found);

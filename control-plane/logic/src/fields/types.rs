@@ -239,9 +239,7 @@ impl Type {
     /// Returns the type of a field's values.
     pub(crate) fn of_value(field: &'static FieldSchema) -> Self {
         match field.value {
-            ValueType::Message(message)
-                if message.form == JsonForm::Object && (!message.atomic || is_granular(field)) =>
-            {
+            ValueType::Message(message) if message.form == JsonForm::Object && (!message.atomic || field.granular) => {
                 Self::Struct(Fields::Message(message))
             }
             ValueType::Message(_) | ValueType::Scalar(_) => Self::Leaf,
@@ -322,12 +320,6 @@ impl Type {
             },
         }
     }
-}
-
-/// Returns true if a field is owned in parts although its message is atomic. A user writes the name in a volume's `claimRef`, and the
-/// binder adds the uid (`+structType=granular` in Kubernetes).
-pub(crate) fn is_granular(field: &FieldSchema) -> bool {
-    field.json_name == "claimRef"
 }
 
 /// Returns the element for the given key fields. A missing key takes its default, or is left out.

@@ -4,7 +4,6 @@ use serde_json::{Map, Value, json};
 use trireme_proto::schema::{FieldSchema, ListType, Scalar, Shape, ValueType};
 
 use super::{Dialect, definitions::Definitions};
-use crate::fields::types::is_granular;
 
 /// Returns the property of a field, with the extensions for patches and server-side apply.
 pub(super) fn property(field: &FieldSchema, definitions: &mut Definitions) -> Value {
@@ -76,7 +75,7 @@ fn extensions(field: &FieldSchema, property: &mut Map<String, Value>) {
     }
     if field.atomic && field.shape != Shape::List {
         add("map-type", json!("atomic"));
-    } else if is_granular(field) {
+    } else if field.granular {
         add("map-type", json!("granular"));
     }
 }
