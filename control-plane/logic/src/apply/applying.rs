@@ -26,8 +26,11 @@ use crate::fields::{
     types::Type,
 };
 
-/// Manager that owns the existing fields of an object without managed fields at the first apply.
+/// Manager that owns the existing fields of a custom object without managed fields at the first apply.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
+/// The same for a built-in object, which a controller or an agent has made. Flux and others take over the fields of
+/// [`BEFORE_FIRST_APPLY`], and then remove those that their manifest lacks.
+const CONTROL_PLANE: &str = "trireme-control-plane";
 
 /// A configuration and its options.
 #[derive(Debug, Clone, Copy)]
@@ -154,8 +157,12 @@ fn own_all(change: &Change<'_>, live: &Value, managers: &mut Managers) -> Result
     let mut recorded = client_side::applied_fields(change, live).unwrap_or_default();
     recorded.insert(&client_side::RECORD);
     let recorded = fields.intersection(&recorded);
+    let maker = match change.types.message() {
+        Some(_) => CONTROL_PLANE,
+        None => BEFORE_FIRST_APPLY,
+    };
     for (manager, fields) in [
-        (BEFORE_FIRST_APPLY, fields.difference(&recorded)),
+        (maker, fields.difference(&recorded)),
         (client_side::CLIENT_SIDE_APPLIER, recorded),
     ] {
         if !fields.is_empty() {
@@ -173,15 +180,19 @@ fn written_by_loops(fields: &FieldSet, is_built_in: bool) -> FieldSet {
     };
     // The fields without an owner in a custom status are defaults, which go with their parent.
     let mut found = only(fields, if is_built_in { &["status"] } else { &[] });
-    let metadata = fields
-        .field("metadata")
-        .map(|node| only(&node.children, &["annotations", "finalizers", "labels"]));
-    if let Some(children) = metadata.filter(|children| !children.is_empty()) {
-        let node = Node {
-            member: false,
-            children,
-        };
-        found.add(&FieldSet::from_nodes(vec![(PathElement::known("metadata"), node)]));
+    let of_spec: &[&str] = if is_built_in { &["podCIDR", "podCIDRs"] } else { &[] };
+    for (parent, names) in [
+        ("metadata", &["annotations", "finalizers", "labels"][..]),
+        ("spec", of_spec),
+    ] {
+        let children = fields.field(parent).map(|node| only(&node.children, names));
+        if let Some(children) = children.filter(|children| !children.is_empty()) {
+            let node = Node {
+                member: false,
+                children,
+            };
+            found.add(&FieldSet::from_nodes(vec![(PathElement::known(parent), node)]));
+        }
     }
     found
 }

@@ -278,6 +278,17 @@ fn atomic_values_are_owned_whole() {
 }
 
 #[test]
+fn a_node_keeps_its_range_when_the_manifest_loses_its_spec() {
+    let mut server = Server::new("", "Node");
+    let range = json!({"spec": {"podCIDR": "10.1.2.0/24", "podCIDRs": ["10.1.2.0/24"]}});
+    server
+        .apply("flux", json!({"spec": {"unschedulable": true}}))
+        .patch_part(Server::object(), None, range.clone())
+        .apply("flux", json!({"metadata": {"labels": {"team": "a"}}}));
+    assert_eq!(server.value("/spec"), range["spec"]);
+}
+
+#[test]
 fn the_first_apply_meets_what_was_there_before() {
     // Objects created by the control plane have no owners.
     let mut server = config_map();
@@ -286,12 +297,12 @@ fn the_first_apply_meets_what_was_there_before() {
     let error = server.refusal("me", json!({"data": {"key": "2"}}));
     assert_eq!(
         error.to_string(),
-        "Apply failed with 1 conflict: conflict with \"before-first-apply\" using v1: .data.key"
+        "Apply failed with 1 conflict: conflict with \"trireme-control-plane\" using v1: .data.key"
     );
     server.force("me", json!({"data": {"key": "2"}}));
     server.check_owners(&[
         r#"me Apply {"f:data":{"f:key":{}}}"#,
-        r#"before-first-apply Update {"f:data":{".":{},"f:other":{}}}"#,
+        r#"trireme-control-plane Update {"f:data":{".":{},"f:other":{}}}"#,
     ]);
 }
 
