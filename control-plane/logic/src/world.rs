@@ -35,7 +35,7 @@ use std::{
 
 pub use self::{
     device_usage::{DeviceUsage, device_id},
-    excerpt::take_excerpt,
+    excerpt::{owns_ingress, take_excerpt},
     health::{NodeHealthBook, SignKind, SignOfLife},
     reported_usage::ReportedUsage,
     scaling_history::{ScalingHistory, SizeAt},

@@ -507,6 +507,27 @@ mod tests {
     }
 
     #[test]
+    fn the_address_of_another_program_stays() {
+        for (owned, class, is_replaced) in [
+            ("f:ingress", None, false),
+            ("f:ingress", Some(crate::network::load_balancing::CLASS), true),
+            ("f:conditions", None, true),
+        ] {
+            let mut world = World::new();
+            put::<Node>(&mut world, &node("a", None, "True"));
+            let owner =
+                json!({"manager": "controller", "subresource": "status", "fieldsV1": {"f:status": {owned: {}}}});
+            let service = json!({"metadata": {"namespace": "shop", "name": "web", "managedFields": [owner]},
+                "spec": {"type": "LoadBalancer", "loadBalancerClass": class, "ports": [{"port": 80}]},
+                "status": {"loadBalancer": {"ingress": [{"ip": "192.168.1.240"}]}}});
+            let mut service: Service = decode_value(&service).expect("a service").value;
+            crate::world::take_excerpt(&mut service);
+            world.apply(Mutation::Put(std::sync::Arc::new(service)), world.revision() + 1);
+            assert_eq!(given(&world).is_some(), is_replaced, "{owned} {class:?}");
+        }
+    }
+
+    #[test]
     fn only_the_first_conflicts_are_told() {
         let mut world = World::new();
         let taken: Vec<String> = (1..=64).map(|port| port.to_string()).collect();

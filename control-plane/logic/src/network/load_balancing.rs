@@ -209,10 +209,17 @@ pub(crate) fn concerns_announcements(change: &Change, world: &World) -> bool {
     is_concerned && AddressPool::of(world).is_some()
 }
 
-/// True if the control plane gives the service its load balancer.
+/// True if the control plane gives the service its load balancer. MetalLB and others also serve those without a class. Once they
+/// have written an address, the service is theirs: both sides would otherwise replace it without end.
 #[must_use]
 pub(crate) fn is_ours(service: &Service) -> bool {
-    let is_our_class = |class: &Option<String>| class.as_deref().is_none_or(|class| class == CLASS);
+    let is_our_class = |class: &Option<String>| match class {
+        Some(class) => class == CLASS,
+        None => !metadata_of(service)
+            .managed_fields
+            .iter()
+            .any(crate::world::owns_ingress),
+    };
     let spec = service.spec.as_ref();
     spec.is_some_and(|spec| spec.r#type == "LoadBalancer" && is_our_class(&spec.load_balancer_class))
 }

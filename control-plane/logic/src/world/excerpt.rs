@@ -5,8 +5,8 @@
 
 use trireme_proto::api::{
     batch::v1::CronJob,
-    core::v1::{Container, EnvVar, EphemeralContainer, EphemeralContainerCommon, Event, Pod, Volume},
-    meta::v1::ManagedFieldsEntry,
+    core::v1::{Container, EnvVar, EphemeralContainer, EphemeralContainerCommon, Event, Pod, Service, Volume},
+    meta::v1::{FieldsV1, ManagedFieldsEntry},
 };
 
 use super::marks::label_mark;
@@ -41,6 +41,14 @@ pub fn take_excerpt(object: &mut dyn Object) {
     } else if object.as_any().is::<CronJob>() {
         let writers: Vec<ManagedFieldsEntry> = owners.into_iter().filter(owns_schedule).collect();
         object.metadata_mut().managed_fields = last_write(&writers).into_iter().collect();
+    } else if object.as_any().is::<Service>() && owners.iter().any(owns_ingress) {
+        object.metadata_mut().managed_fields = vec![ManagedFieldsEntry {
+            subresource: "status".to_owned(),
+            fields_v1: Some(FieldsV1 {
+                raw: br#"{"f:ingress":{}}"#[..].into(),
+            }),
+            ..ManagedFieldsEntry::default()
+        }];
     }
     if let Some(pod) = object.downcast_mut::<Pod>() {
         excerpt_pod(pod);
@@ -52,11 +60,18 @@ pub fn take_excerpt(object: &mut dyn Object) {
 
 /// True if the manager set the schedule of a CronJob or its time zone. A new schedule has no times before that.
 fn owns_schedule(entry: &ManagedFieldsEntry) -> bool {
-    const NAMES: [&[u8]; 2] = [br#""f:schedule""#, br#""f:timeZone""#];
+    has_field(entry, br#""f:schedule""#) || has_field(entry, br#""f:timeZone""#)
+}
+
+/// True if the manager set the addresses of a load balancer. Our controller is no manager, so this is another program.
+#[must_use]
+pub fn owns_ingress(entry: &ManagedFieldsEntry) -> bool {
+    entry.subresource == "status" && has_field(entry, br#""f:ingress""#)
+}
+
+fn has_field(entry: &ManagedFieldsEntry, name: &[u8]) -> bool {
     let fields = entry.fields_v1.as_ref().map_or(&[][..], |fields| &fields.raw);
-    NAMES
-        .iter()
-        .any(|name| fields.windows(name.len()).any(|part| part == *name))
+    fields.windows(name.len()).any(|part| part == name)
 }
 
 /// Returns the time of the last write according to the managed fields. It decides when an event expires.
