@@ -39,6 +39,8 @@ const FILE_NAME_BYTES: usize = 255;
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 /// Access modes of storage that one node can reach.
 const ACCESS_MODES: [&str; 2] = ["ReadWriteOnce", "ReadWriteOncePod"];
+/// Parameters with which Rancher's provisioner chooses the directory. If they were ignored, data would land on another disk.
+const PLACE_PARAMETERS: [&str; 2] = ["nodePath", "pathPattern"];
 
 /// Returns the built-in class, which is the default one.
 pub fn storage_class() -> StorageClass {
@@ -72,6 +74,10 @@ pub fn refusal(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<&'
         Some("claim.Spec.Selector is not supported")
     } else if spec.data_source.is_some() || spec.data_source_ref.is_some() {
         Some("dataSource is not supported; the volume would be empty")
+    } else if PLACE_PARAMETERS.iter().any(|name| class.parameters.contains_key(*name)) {
+        Some(
+            "the parameters nodePath and pathPattern are not supported; mount the disk at the agent's directory of volumes",
+        )
     } else if class.volume_binding_mode.as_deref() != Some("WaitForFirstConsumer") {
         Some("configuration error, no node was specified; the class needs volumeBindingMode WaitForFirstConsumer")
     } else {

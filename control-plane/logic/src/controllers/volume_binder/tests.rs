@@ -79,6 +79,21 @@ fn with_local_path(nodes: usize, seed: u64) -> Harness {
 }
 
 #[test]
+fn a_class_that_chooses_a_directory_gets_no_volume_elsewhere() {
+    for parameter in ["nodePath", "pathPattern"] {
+        let mut harness = Harness::new(1, 1);
+        let mut class = local_path::storage_class();
+        class.parameters.insert(parameter.to_owned(), "/mnt/data".to_owned());
+        harness.create(class);
+        harness.create(local_claim("data"));
+        harness.create(pod("web", "data"));
+        harness.settle();
+        assert!(harness.list::<PersistentVolume>().is_empty());
+        assert!(harness.messages("ProvisioningFailed")[0].contains(parameter));
+    }
+}
+
+#[test]
 fn a_pod_gets_a_directory_of_its_node_and_finds_it_again() {
     let mut harness = with_local_path(3, 1);
     harness.create(local_claim("data"));
