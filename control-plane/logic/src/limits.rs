@@ -233,8 +233,9 @@ pub const DEFAULT_PROGRESS_DEADLINE_SECONDS: i32 = 600;
 
 /// Maximum difference between the clocks of two machines in seconds.
 pub const CLOCK_DIFFERENCE_SECONDS: i64 = 60;
-/// Grace period in seconds of pods whose node was deleted while its agent runs. Replacements start meanwhile.
-pub const GRACE_OF_DELETED_NODE_SECONDS: i64 = 1;
+/// Maximum grace period in seconds of pods whose node was deleted while its agent runs. The deletion can end the agent's heartbeats, so
+/// the pods must have ended before [`NODE_SILENCE_LIMIT_MS`] has passed since the last one (I7).
+pub const GRACE_OF_DELETED_NODE_SECONDS: i64 = 6;
 /// A node without a heartbeat for this many milliseconds is reported as unreachable.
 pub const NODE_SILENCE_LIMIT_MS: u64 = 15_000;
 /// A new leader leaves nodes unchanged for this many milliseconds until it hears them. Agents need time to find the

@@ -109,7 +109,7 @@ impl Controller for NodeLifecycle {
     }
 }
 
-/// Removes the pods of a deleted node. If its agent is alive, it is told to stop them at once, and they are removed
+/// Removes the pods of a deleted node. If its agent is alive, it is told to stop them soon, and they are removed
 /// when it reports that. If it is silent, they are removed without it. A new leader first waits for heartbeats.
 fn end_stranded(world: &World, node: &str, context: &Context, outcome: &mut Outcome) {
     let silence_ms = world.node_health.silence_ms(node);
@@ -145,13 +145,23 @@ fn end_stranded(world: &World, node: &str, context: &Context, outcome: &mut Outc
         let grace = metadata_of(*pod).deletion_grace_period_seconds;
         grace.is_some_and(|seconds| seconds <= GRACE_OF_DELETED_NODE_SECONDS)
     };
+    // Their agent may never report them as removed: the drivers that would unmount their volumes end, too.
+    let has_ended = |pod: &&Pod| was_told(pod) && pods::is_finished(pod);
+    outcome
+        .writes
+        .extend(pod_gc::remove(pods.clone().filter(has_ended), None, context.now));
+    let grace_of = |pod: &Pod| {
+        let own = pods::spec(pod).termination_grace_period_seconds;
+        // With 0, the object would go before its containers.
+        own.unwrap_or(i64::MAX).clamp(1, GRACE_OF_DELETED_NODE_SECONDS)
+    };
     let told = pods.filter(|pod| !was_told(pod)).take(WRITES_PER_RECONCILE);
     outcome.writes.extend(told.map(|pod| Write::Delete {
         info: &Pod::INFO,
         key: owners::key_of(pod),
         uid: owners::uid_of(pod).to_owned(),
         resource_version: String::new(),
-        grace_period_seconds: Some(GRACE_OF_DELETED_NODE_SECONDS),
+        grace_period_seconds: Some(grace_of(pod)),
     }));
     outcome.requeue_at = again_at(NODE_SILENCE_LIMIT_MS);
 }

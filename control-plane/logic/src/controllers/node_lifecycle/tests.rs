@@ -443,7 +443,15 @@ fn a_living_agent_ends_the_pods_of_its_deleted_node() {
     assert_eq!(graces(&world), [Some(0)], "the agent is gone");
     world.node_health.start();
     world.node_health.heard("node-0", 1_000, true, "");
-    assert_eq!(graces(&world), [Some(1)], "the agent says when they have ended");
+    assert_eq!(graces(&world), [Some(6)], "the agent says when they have ended");
+    let mut told = world.get::<Pod>(&ObjectKey::new("default", "web")).unwrap().clone();
+    let meta = told.metadata.get_or_insert_default();
+    (meta.deletion_timestamp, meta.deletion_grace_period_seconds) = (Some(at(6)), Some(6));
+    for (phase, expected) in [("Failed", &[Some(0)][..]), ("Running", &[])] {
+        phase.clone_into(&mut told.status.get_or_insert_default().phase);
+        world.apply(Mutation::Put(Arc::new(told.clone())), world.revision() + 1);
+        assert_eq!(graces(&world), expected, "{phase}");
+    }
     world.node_health.set_time(1_001 + NODE_SILENCE_LIMIT_MS);
     assert_eq!(graces(&world), [Some(0)], "nobody will say so");
 }
