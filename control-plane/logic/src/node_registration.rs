@@ -42,6 +42,9 @@ pub const HOST_UDP_PORTS: &str = "trireme.io/host-udp-ports";
 /// Annotation with `true` if the node answers DNS queries in place of others, as the agent reports it.
 pub const ANSWERS_DNS: &str = "trireme.io/answers-dns";
 
+/// Annotation with the addresses of the type `InternalIP`, as the agent reports them, with commas.
+const INTERNAL_ADDRESSES: &str = "trireme.io/internal-addresses";
+
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 /// Labels with facts about the machine. An agent may change them whenever it registers.
 const MACHINE_LABELS: [&str; 4] = [
@@ -212,6 +215,29 @@ pub fn answers_dns(node: &Node) -> bool {
     annotation(node, ANSWERS_DNS) == Some("true")
 }
 
+/// Returns the addresses at which other nodes reach the node. A cloud's controller can leave only external ones in the status; those
+/// that the agent has reported count then.
+#[must_use]
+pub fn internal_addresses(node: &Node) -> Vec<String> {
+    let listed: Vec<String> = listed_internal_addresses(node).map(str::to_owned).collect();
+    if !listed.is_empty() {
+        return listed;
+    }
+    let reported = annotation(node, INTERNAL_ADDRESSES).unwrap_or_default().split(',');
+    plain_addresses(reported).map(str::to_owned).collect()
+}
+
+fn listed_internal_addresses(node: &Node) -> impl Iterator<Item = &str> {
+    let all = node.status.iter().flat_map(|status| &status.addresses);
+    let internal = all.filter(|address| address.r#type == "InternalIP");
+    internal.map(|address| address.address.as_str())
+}
+
+fn plain_addresses<'a>(texts: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &'a str> {
+    let texts = texts.take(ADDRESSES_PER_NODE);
+    texts.filter(|text| text.parse::<std::net::IpAddr>().is_ok())
+}
+
 /// True if both are known and not the same.
 fn differ(one: &str, other: &str) -> bool {
     !one.is_empty() && !other.is_empty() && one != other
@@ -235,12 +261,15 @@ fn annotations(reported: &Node, installation: Option<&str>) -> BTreeMap<String, 
     });
     let dns = answers_dns(reported).then_some("true");
     let devices = resources::reported_names(reported);
+    let addresses: Vec<&str> = plain_addresses(listed_internal_addresses(reported)).collect();
+    let addresses = (!addresses.is_empty()).then(|| addresses.join(","));
     [
         (INSTALLATION, installation),
         (DATA_DIRECTORY, directory),
         (HOST_PORTS, ports.as_deref()),
         (HOST_UDP_PORTS, udp_ports.as_deref()),
         (ANSWERS_DNS, dns),
+        (INTERNAL_ADDRESSES, addresses.as_deref()),
         (resources::DEVICE_RESOURCES, devices.as_deref()),
         (VOLUME_DIRECTORY, volumes),
     ]

@@ -38,7 +38,7 @@ use crate::{
     },
     kind::metadata_of,
     limits::{PEER_NAMED_PORTS, TARGET_PORT_BYTES, TARGETS_MAX_BYTES},
-    node_registration::{answers_dns, host_ports},
+    node_registration::{answers_dns, host_ports, internal_addresses},
     object::ObjectKey,
     validation::int_or_string,
     world::{Change, World},
@@ -186,16 +186,13 @@ fn settings_item(settings: &NetworkSettings) -> SettingsItem {
 
 fn node(world: &World, node: &Node) -> NetworkNode {
     let meta = metadata_of(node);
-    let addresses = |wanted: &str| {
-        let all = node.status.iter().flat_map(|status| &status.addresses);
-        let found = all.filter(|address| address.r#type == wanted);
-        found.map(|address| address.address.clone()).collect()
-    };
+    let all = node.status.iter().flat_map(|status| &status.addresses);
+    let external = all.filter(|address| address.r#type == "ExternalIP");
     let spec = node.spec.as_ref();
     NetworkNode {
         name: meta.name.clone(),
-        addresses: addresses("InternalIP"),
-        external_addresses: addresses("ExternalIP"),
+        addresses: internal_addresses(node),
+        external_addresses: external.map(|address| address.address.clone()).collect(),
         pod_cidrs: spec.map(|spec| spec.pod_cidrs.clone()).unwrap_or_default(),
         zone: meta.labels.get(ZONE).cloned().unwrap_or_default(),
         announced_addresses: load_balancing::announced_by(world, &meta.name)

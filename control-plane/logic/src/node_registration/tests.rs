@@ -158,6 +158,23 @@ fn a_node_answers_dns_queries_of_others_as_long_as_its_agent_says_so() {
 }
 
 #[test]
+fn a_node_stays_reachable_if_a_cloud_leaves_only_external_addresses() {
+    let set = |node: &mut Node, kind: &str, address: &str| {
+        node.status.get_or_insert_default().addresses = vec![NodeAddress {
+            r#type: kind.to_owned(),
+            address: address.to_owned(),
+        }];
+    };
+    let mut report = mk_labelled(&[]);
+    set(&mut report, "InternalIP", "10.0.0.1");
+    let mut stored = registered("n1", &report, None, &mut FieldErrors::default());
+    set(&mut stored, "ExternalIP", "192.0.2.1");
+    assert_eq!(internal_addresses(&stored), ["10.0.0.1"]);
+    set(&mut stored, "InternalIP", "10.0.0.2");
+    assert_eq!(internal_addresses(&stored), ["10.0.0.2"]);
+}
+
+#[test]
 fn a_name_belongs_to_one_installation() {
     let mut owned = mk_node("m", "b", "d");
     let annotations = &mut owned.metadata.get_or_insert_default().annotations;
