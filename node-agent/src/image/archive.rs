@@ -261,7 +261,7 @@ impl Archive {
         // The second one is often only a tag.
         let reference = || annotation("org.opencontainers.image.ref.name").filter(|name| name.contains([':', '/']));
         let name = annotation("io.containerd.image.name").or_else(reference);
-        let full_name = name.as_deref().map(super::normalise).transpose()?;
+        let full_name = name.as_deref().map(super::runtime_name).transpose()?;
         Ok(ArchiveImage {
             short_name: name.filter(|name| Some(name) != full_name.as_ref()),
             names: Vec::from_iter(full_name),
@@ -313,7 +313,7 @@ impl Archive {
         check_layer_count(manifest.layers.len())?;
         let names = manifest.repo_tags.iter().flatten();
         Ok(ArchiveImage {
-            names: names.map(|name| super::normalise(name)).collect::<Result<_, _>>()?,
+            names: names.map(|name| super::runtime_name(name)).collect::<Result<_, _>>()?,
             id: hex::encode(Sha256::digest(&configuration)),
             short_name: None,
             digest: None,

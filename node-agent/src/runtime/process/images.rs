@@ -5,7 +5,7 @@
 //! a temporary directory, synced and then renamed, so it is complete if it has `settings.json`. A removal deletes that file first.
 
 use super::super::{ImageInfo, ImageUser, RuntimeError, durable};
-use crate::image::{Archive, ArchiveImage, ImageError, ImageSettings, normalise};
+use crate::image::{Archive, ArchiveImage, ImageError, ImageSettings, runtime_name};
 use crate::paths::{self, replace_file};
 use crate::usage::disk::used;
 use sha2::{Digest as _, Sha256};
@@ -78,7 +78,7 @@ impl ImageStore {
     }
 
     pub(super) fn find(&self, name: &str) -> Result<Option<StoredImage>, RuntimeError> {
-        let name = normalise(name)?;
+        let name = runtime_name(name)?;
         let id = match std::fs::read_to_string(self.name_file(&name)) {
             Ok(id) => id,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -119,7 +119,7 @@ impl ImageStore {
 
     /// Removes a name, and the image if it has no other.
     pub(super) fn remove(&self, name: &str) -> Result<(), RuntimeError> {
-        let name = normalise(name)?;
+        let name = runtime_name(name)?;
         let Some(image) = self.find(&name)? else { return Ok(()) };
         let file = self.name_file(&name);
         std::fs::remove_file(&file).map_err(io("removing an image"))?;
