@@ -77,12 +77,8 @@ pub(super) fn shims_without_bundle(socket: &Path) -> Vec<i32> {
         let directory = std::fs::read_link(format!("/proc/{process}/cwd"));
         directory.is_ok_and(|path| path.as_os_str().as_encoded_bytes().ends_with(b" (deleted)"))
     };
-    // A pod's process can take the command line of a shim.
-    let own = std::fs::read_link("/proc/self/ns/pid").ok();
-    let is_on_host = |process: &i32| std::fs::read_link(format!("/proc/{process}/ns/pid")).ok() == own;
     processes()
         .filter(has_no_bundle)
-        .filter(is_on_host)
         .filter(|process| is_shim(*process, socket))
         .collect()
 }
@@ -221,7 +217,9 @@ pub(super) fn has_word(process: i32, wanted: &str) -> bool {
 }
 
 fn is_shim(process: i32, socket: &Path) -> bool {
-    is_shim_of(&command_line(process), socket)
+    // A pod's process can take the command line of a shim.
+    let namespace = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/pid")).ok();
+    is_shim_of(&command_line(process), socket) && namespace(&process.to_string()) == namespace("self")
 }
 
 /// Returns true if a command line is that of a shim. Its words end with zero bytes.
