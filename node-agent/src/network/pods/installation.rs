@@ -57,19 +57,25 @@ impl PluginDirectories {
         if is_ours || !loopback.exists() {
             self.set_link(LOOPBACK_PROGRAM_NAME, program)?;
         }
+        let path = self.configurations.join(CONFIGURATION_FILE);
+        let present = std::fs::read(&path).ok();
+        let present: Value = present
+            .and_then(|text| serde_json::from_slice(&text).ok())
+            .unwrap_or_default();
+        // Service meshes chain their plugins behind ours. Without them, pods would start outside the mesh.
+        let chained = present["plugins"].as_array().into_iter().flatten().skip(1).cloned();
+        let own = json!({ "type": PROGRAM_NAME, "agent": agent, "nodeNetwork": node_network });
         let configuration = json!({
             "cniVersion": VERSION_FOR_OLD_RUNTIMES,
             "cniVersions": VERSIONS,
             "name": "trireme",
-            "plugins": [{ "type": PROGRAM_NAME, "agent": agent, "nodeNetwork": node_network }],
+            "plugins": std::iter::once(own).chain(chained).collect::<Vec<Value>>(),
         });
-        let text = format!("{configuration:#}\n");
-        let path = self.configurations.join(CONFIGURATION_FILE);
         // The runtime loads a changed file again, and its network is not ready meanwhile.
-        if std::fs::read_to_string(&path).is_ok_and(|present| present == text) {
+        if present == configuration {
             return Ok(());
         }
-        replace_file(&path, text.as_bytes(), 0o600)
+        replace_file(&path, format!("{configuration:#}\n").as_bytes(), 0o600)
     }
 
     /// Removes what [`PluginDirectories::install`] made.
@@ -150,6 +156,24 @@ mod tests {
         remove_results(directory.path(), "a").unwrap();
         assert_eq!(files("a").map(|path| path.exists()), [false; 2]);
         assert_eq!(files("b").map(|path| path.exists()), [true; 2]);
+    }
+
+    #[test]
+    fn a_chained_plugin_stays() {
+        let directory = tempfile::tempdir().unwrap();
+        let directories = PluginDirectories::below(directory.path());
+        let path = directories.configurations.join(CONFIGURATION_FILE);
+        let install = |agent| {
+            directories
+                .install("/bin/one".as_ref(), agent, "/file".as_ref())
+                .unwrap();
+            serde_json::from_slice::<Value>(&std::fs::read(&path).unwrap()).unwrap()
+        };
+        let (mut list, mesh) = (install("a"), json!({"type": "istio-cni"}));
+        list["plugins"].as_array_mut().unwrap().push(mesh.clone());
+        std::fs::write(&path, list.to_string()).unwrap();
+        let plugins = &install("b")["plugins"];
+        assert_eq!((&plugins[0]["agent"], &plugins[1]), (&json!("b"), &mesh));
     }
 
     #[test]

@@ -205,7 +205,9 @@ impl Routes {
         self.services = links.ways_to(services, &changes.own, self.metric);
         let gateways = outside.iter().flatten().filter_map(|path| path.gateway);
         let mut used = host.iter().copied().chain(gateways);
-        let problem = used.find(|address| own_ranges.iter().any(|range| range.contains(*address)));
+        // No pod gets the first address. The tunnel of flannel has it, also after flannel's removal.
+        let holds = |range: &AddressRange, address| range.contains(address) && range.first() != address;
+        let problem = used.find(|address| own_ranges.iter().any(|range| holds(range, *address)));
         if changes.all || known.map(|interface| interface.index) != self.tunnel {
             self.present = self.read(&mut kernel)?;
         }
@@ -221,7 +223,8 @@ impl Routes {
                 let ranges = changes.own.pod_cidrs.join(", ");
                 format!(
                     "the node's range of pod addresses ({ranges}) holds {address}, which the host's own network uses; \
-                         give the cluster or this node another range"
+                         give the cluster or this node another range. If another network plugin has that address, start the agent with \
+                         `--cni none`, or delete that plugin's interface"
                 )
             }),
         })
