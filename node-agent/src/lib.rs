@@ -49,7 +49,7 @@ pub use mounts::below as mounts_below;
 pub use network::pods::{TunnelSettings, plugin_main};
 pub use pressure::EvictionThresholds;
 pub use runtime::process::{ShimCommand, shim_main};
-pub use session::identity::joined_name;
+pub use session::identity::{has_expired, joined_name};
 pub use shutdown::ShutdownGrace;
 pub use static_pods::StaticPods;
 

@@ -65,6 +65,8 @@ pub(crate) struct Cluster {
     /// Addresses from `--join`.
     join_addresses: Arc<[String]>,
     switcher: Arc<Switcher>,
+    /// Ends the session after a renewal. Servers report the expiry of the certificate that it was opened with.
+    pub(super) renewed: Arc<tokio::sync::Notify>,
 }
 
 impl Cluster {
@@ -88,6 +90,7 @@ impl Cluster {
             register_node,
             join_addresses: Arc::default(),
             switcher: Arc::default(),
+            renewed: Arc::default(),
         })
     }
 

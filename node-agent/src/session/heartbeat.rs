@@ -163,6 +163,7 @@ async fn converse(
                 // A newer server may send unknown messages.
                 None => {}
             },
+            () = cluster.renewed.notified() => return Err(CallError::Ended),
             // Report a change of health at once.
             Ok(()) = reports.health.changed() => send_heartbeat(&mut reports.health, outgoing)?,
             _ = heartbeats.tick() => send_heartbeat(&mut reports.health, outgoing)?,

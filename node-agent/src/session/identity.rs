@@ -161,6 +161,14 @@ pub fn joined_name(data_dir: &Path) -> Option<String> {
     user.strip_prefix("system:node:").map(str::to_owned)
 }
 
+/// Returns true if the agent with this data directory has a certificate that has expired. It needs a token to join again.
+#[must_use]
+pub fn has_expired(data_dir: &Path) -> bool {
+    let text = std::fs::read_to_string(Layout::new(data_dir.to_owned()).identity().join(IDENTITY_FILE));
+    let validity = text.ok().and_then(|text| Validity::of(&text));
+    validity.is_some_and(|validity| validity.has_ended(wall_now()))
+}
+
 /// Splits the file. The key is its last block.
 fn split_identity(text: &str) -> Option<Identity> {
     let at = text
@@ -189,7 +197,10 @@ pub(super) async fn renew_forever(cluster: Cluster) {
             continue;
         }
         match cluster.renew().await {
-            Ok(()) => tracing::info!("the certificate was renewed"),
+            Ok(()) => {
+                tracing::info!("the certificate was renewed");
+                cluster.renewed.notify_one();
+            }
             Err(error) => tracing::warn!(error = crate::error_chain(&error), "the certificate was not renewed"),
         }
     }
@@ -198,6 +209,20 @@ pub(super) async fn renew_forever(cluster: Cluster) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_expired_certificate_is_told_from_a_valid_or_missing_one() {
+        let directory = tempfile::tempdir().unwrap();
+        assert!(!has_expired(directory.path()));
+        let store = IdentityStore::open(&Layout::new(directory.path().to_owned())).unwrap();
+        for (year, expected) in [(2001, true), (3001, false)] {
+            let mut params = rcgen::CertificateParams::default();
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+            store.write(IDENTITY_FILE, certificate.pem().as_bytes()).unwrap();
+            assert_eq!(has_expired(directory.path()), expected);
+        }
+    }
     use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
