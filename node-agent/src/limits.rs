@@ -145,6 +145,12 @@ pub(crate) const PODS_MAX_DEFAULT: u32 = 110;
 
 /// Delay before the first reconnection to the cluster.
 pub(crate) const RECONNECT_BACKOFF_BASE: Duration = Duration::from_millis(100);
+/// Revisions that are this far apart belong to different clusters. A restore adds a million for each second that has passed.
+pub(crate) const RESTORE_REVISION_GAP_MIN: u64 = 100_000_000;
+/// Time for which servers must offer only an older revision before the agent follows them.
+pub(crate) const ROLLBACK_PATIENCE: Duration = Duration::from_secs(15);
+/// Time for which stateful pods do not start then. Other agents follow within 15 s, and their later pods end within 35 s.
+pub(crate) const ROLLBACK_HOLD: Duration = Duration::from_secs(50);
 /// Maximum delay between two reconnections.
 pub(crate) const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Silence of a server after which the agent probes it. Probes of thousands of nodes cost servers more than their heartbeats.

@@ -638,6 +638,40 @@ async fn unknown_containers_wait_for_the_clusters_word() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_stateful_pods_wait_after_a_restore() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = TestCluster::new().await;
+    let mut member = pod("member", "Always", &[]);
+    "members".clone_into(&mut member.spec.as_mut().unwrap().subdomain);
+    cluster.put_pod(&member);
+    cluster.put_pod(&pod("web", "Always", &[]));
+    cluster.hold_after_restore(u32::MAX);
+    let _server = cluster.serve().await;
+    let config = config(directory.path(), &cluster, RuntimeChoice::Process);
+    let agent = Agent::start(&config);
+    let again = config.clone();
+    let steps = async move {
+        reported(&cluster, "uid-web", is_ready).await;
+        reported(&cluster, "uid-member", |status| {
+            let waiting = main_container(status)
+                .state
+                .as_ref()
+                .and_then(|state| state.waiting.as_ref());
+            waiting.is_some_and(|waiting| waiting.message.contains("the cluster was restored"))
+        })
+        .await;
+        cluster.hold_after_restore(1);
+        agent.stop().await;
+        let agent = Agent::start(&again);
+        reported(&cluster, "uid-member", is_ready).await;
+        agent.stop().await;
+    };
+    let outcome = tokio::spawn(steps).await;
+    eventually("everything is taken down", || async { teardown(&config).await.ok() }).await;
+    outcome.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_are_clear() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = TestCluster::new().await;

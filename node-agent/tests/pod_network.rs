@@ -383,6 +383,29 @@ fn lost_routes_come_back(host: &Namespace) {
     });
 }
 
+/// A restore can give a node another range while pods start with addresses of the former one.
+#[test]
+fn a_sandbox_with_an_address_of_a_former_range_is_found() {
+    if !is_root() {
+        return;
+    }
+    let (host, router) = (Host::new(&["10.1.2.0/24"]), Namespace::new());
+    plug(&host.namespace, &router, ("host", "192.168.1.1/24"), 1500);
+    let (former, present) = (Pod::new("former"), Pod::new("present"));
+    host.add(&former);
+    host.set_ranges(&["10.1.3.0/24"]);
+    host.add(&present);
+    let are_stranded = |ids: &[&str]| host.stranded.borrow().iter().eq(ids);
+    let network = SharedNetwork::default();
+    std::thread::scope(|scope| {
+        let _agent = Agent::start(scope, &host, &network, "node");
+        tell(&network, 1, &[("node", "192.168.1.1", "10.1.3.0/24")]);
+        wait("the sandbox of the former range is found", || are_stranded(&["former"]));
+        tell(&network, 2, &[("node", "192.168.1.1", "10.1.2.0/24")]);
+        wait("a change of the range is followed", || are_stranded(&["present"]));
+    });
+}
+
 /// A range that holds the host's own address must not be used.
 #[test]
 fn a_range_of_the_hosts_own_network_is_refused() {
@@ -400,6 +423,8 @@ fn a_range_of_the_hosts_own_network_is_refused() {
             problem().is_some_and(|problem| problem.contains("10.1.2.77"))
         });
         assert_eq!(host.verb("ADD", &Pod::new("one")), Err(11));
+        // As flannel's tunnel has it.
+        host.namespace.command("ip address add 10.1.3.0/32 dev eth0");
         tell(&network, 2, &[("node", "10.1.2.77", "10.1.3.0/24")]);
         wait("another range is taken", || problem().is_none());
         assert_eq!(host.add(&Pod::new("two")).len(), 1);

@@ -10,6 +10,7 @@ pub(crate) mod leader_contact;
 mod metrics;
 pub(crate) mod missing_key;
 pub(crate) mod network_feed;
+pub(crate) mod restore_hold;
 pub(crate) mod sessions;
 mod streams;
 pub(crate) mod tunnel;

@@ -54,6 +54,7 @@ use crate::{
         leader_contact::LeaderContact,
         missing_key::MissingKey,
         network_feed::NetworkFeed,
+        restore_hold::RestoreHold,
         sessions::NodeSessions,
         usage::{self, UsageReports},
     },
@@ -381,6 +382,7 @@ pub(crate) struct Server {
     resource_metrics: Arc<ResourceMetricsReader>,
     leader_contact: Arc<LeaderContact>,
     missing_key: Arc<MissingKey>,
+    restore_hold: Arc<RestoreHold>,
     network: Arc<NetworkFeed>,
     sessions: Arc<NodeSessions>,
     peers: Arc<ServerPeers>,
@@ -473,6 +475,7 @@ impl Server {
             heartbeats: Arc::new(Heartbeats::default()),
             leader_contact: Arc::default(),
             missing_key: Arc::default(),
+            restore_hold: Arc::new(RestoreHold::new(&server_dir.identity.cluster_id)),
             requests: Arc::default(),
             leader_metrics: Arc::default(),
             network: NetworkFeed::new(),
@@ -541,6 +544,7 @@ impl Server {
         let nodes = NodeAgentService {
             feeds: Arc::default(),
             missing_key: self.missing_key.clone(),
+            restore_hold: self.restore_hold.clone(),
             kv: self.kv.clone(),
             registry: self.registry.clone(),
             world: self.world.clone(),
@@ -632,6 +636,8 @@ impl Server {
         let (missing_key, recovery) = (self.missing_key.clone(), self.recovery.clone());
         let (store, peers) = (self.store.clone(), self.peers.clone());
         tasks.spawn(async move { match missing_key.run(&recovery, &store, &peers).await {} });
+        let (restore_hold, kv) = (self.restore_hold.clone(), self.kv.clone());
+        tasks.spawn(async move { match restore_hold.run(&*kv).await {} });
         let measuring = memory::watch(self.registry.clone(), self.world.clone());
         tasks.spawn(async move { match measuring.await {} });
         let (audit, policies) = (self.audit.clone(), config.audit_policy.clone());

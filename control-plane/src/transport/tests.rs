@@ -162,6 +162,7 @@ impl TestServer {
         let agents = NodeAgentService {
             feeds: Arc::default(),
             missing_key: Arc::default(),
+            restore_hold: Arc::new(crate::nodes::restore_hold::RestoreHold::new("test-cluster")),
             kv: kv.clone(),
             registry: registry.clone(),
             world,

@@ -286,6 +286,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
         runtime: Arc::clone(&runtime),
         owns_runtime: containerd.is_some(),
         tunnel: config.tunnel,
+        stranded: tokio::sync::watch::Sender::default(),
     });
     let rebooted = reboot::event(layout.root(), &config.node_name, &crate::time::boot_id());
     if let Some(event) = rebooted.map_err(unusable)? {
@@ -319,6 +320,9 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
     };
     let mut driver = driver::Driver::start(cluster, object, context, (known, pressure, end));
     driver.report_network(config);
+    if let Some(pod_network) = &pod_network {
+        driver.replace_stranded(pod_network.stranded.subscribe());
+    }
     if let Some(source) = &config.static_pods {
         driver.run_static_pods(source.clone());
     }

@@ -172,6 +172,11 @@ impl SharedNetwork {
         self.0.wanted.subscribe()
     }
 
+    /// Forgets the revisions that tasks have waited for, because the cluster has returned to an older one.
+    pub(crate) fn forget_wanted(&self) {
+        self.0.wanted.send_replace(0);
+    }
+
     /// Returns once the state covers `revision`.
     pub(crate) async fn reached(&self, revision: i64) {
         if *self.0.revision.borrow() < revision {

@@ -188,8 +188,10 @@ pub(crate) struct Observed {
     pub(crate) journal: PodJournal,
     pub(crate) images: BTreeMap<String, ImageObservation>,
     pub(crate) volumes: VolumeObservation,
-    /// A claim of the pod that another pod holds.
-    pub(crate) taken_claim: Option<String>,
+    /// Reason for which the pod must not start yet, such as a claim that another pod holds.
+    pub(crate) hold: Option<String>,
+    /// Id of a sandbox whose address is outside the node's ranges.
+    pub(crate) stranded_sandbox: Option<String>,
     /// Last operation of each container, if it failed. The pod itself has an empty key.
     pub(crate) failures: BTreeMap<String, Failure>,
     /// Probe results by container id.

@@ -847,6 +847,17 @@ fn a_dead_sandbox_is_replaced() {
 }
 
 #[test]
+fn a_stranded_sandbox_is_replaced_after_the_grace_period() {
+    let mut world = World::new(mk_pod("OnFailure", vec![mk_container("a")]));
+    world.settle();
+    world.observed.stranded_sandbox = Some(world.observed.sandboxes[0].id.clone());
+    let stop = world.plan().operation;
+    assert!(matches!(stop, Some(Operation::StopContainers { grace, .. }) if grace.as_secs() == 30));
+    assert_eq!(world.settle()[1..4], ["stop sandbox", "remove sandbox", "sandbox 1"]);
+    assert_eq!(world.summary(), "Running, a:Running x1 ready");
+}
+
+#[test]
 fn a_surplus_sandbox_of_a_crashed_agent_is_removed() {
     let mut world = World::new(mk_pod("Always", vec![mk_container("a")]));
     world.settle();
@@ -2094,12 +2105,12 @@ fn a_pod_whose_deletion_is_taken_back_forgets_its_grace_period() {
 }
 
 #[test]
-fn a_pod_waits_for_a_taken_claim() {
+fn a_held_pod_waits() {
     let mut world = World::new(mk_pod("Always", vec![mk_container("app")]));
-    world.observed.taken_claim = Some("data".to_owned());
+    world.observed.hold = Some("data".to_owned());
     assert_eq!(world.step(), "nothing");
     assert!(world.plan().wake_at.is_some());
-    world.observed.taken_claim = None;
+    world.observed.hold = None;
     assert_eq!(world.step(), "volumes");
 }
 

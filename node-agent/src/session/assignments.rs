@@ -4,7 +4,9 @@ use super::connection::{CallError, Cluster};
 use super::pod_budget::{Fit, PodBudget};
 use super::reconnect::Attempts;
 use super::{AssignmentChange, Removal, SessionEvent};
+use crate::limits;
 use prost::Message as _;
+use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use trireme_proto::api::certificates::v1beta1::ClusterTrustBundle;
@@ -20,11 +22,11 @@ pub(super) async fn run(
     mut is_registered: watch::Receiver<bool>,
     events: mpsc::Sender<SessionEvent>,
 ) {
-    let mut seen_revision = 0;
+    let mut seen = Seen::default();
     let mut attempts = Attempts::new("assignments");
     while is_registered.wait_for(|registered| *registered).await.is_ok() {
         let began = Instant::now();
-        let Err(error) = one_stream(&cluster, &events, &mut seen_revision).await;
+        let Err(error) = one_stream(&cluster, &events, &mut seen).await;
         attempts.pause(began, &error).await;
     }
     // The session's task is gone: the agent ends.
@@ -33,12 +35,12 @@ pub(super) async fn run(
 async fn one_stream(
     cluster: &Cluster,
     events: &mpsc::Sender<SessionEvent>,
-    seen_revision: &mut i64,
+    seen: &mut Seen,
 ) -> Result<std::convert::Infallible, CallError> {
     let (mut stub, link) = cluster.node_agent().await?;
     let outcome = async {
         let mut stream = stub.assignments(v1::AssignmentsRequest {}).await?.into_inner();
-        let mut sequence = Sequence::new(seen_revision);
+        let mut sequence = Sequence::new(seen);
         loop {
             let message = stream.message().await?.ok_or(CallError::Ended)?;
             if let Some(change) = sequence.accept(&message)? {
@@ -54,10 +56,18 @@ async fn one_stream(
     outcome
 }
 
-/// Checks the order of a stream: it starts with the complete set, and revisions never decrease, not even between
-/// streams.
+/// Progress of all streams.
+#[derive(Debug, Default)]
+struct Seen {
+    revision: i64,
+    /// Time since which every stream has had a lower revision.
+    behind_since: Option<Instant>,
+}
+
+/// Checks the order of a stream: it starts with the complete set, and revisions do not decrease, not even between streams. A replaced
+/// cluster may still run beside the restored one. If only slightly lower revisions come for long, the servers have returned to older data.
 struct Sequence<'a> {
-    seen_revision: &'a mut i64,
+    seen: &'a mut Seen,
     had_complete: bool,
     /// Objects of an incomplete change.
     begun: AssignmentChange,
@@ -65,9 +75,9 @@ struct Sequence<'a> {
 }
 
 impl<'a> Sequence<'a> {
-    fn new(seen_revision: &'a mut i64) -> Self {
+    fn new(seen: &'a mut Seen) -> Self {
         Self {
-            seen_revision,
+            seen,
             had_complete: false,
             begun: AssignmentChange::default(),
             budget: PodBudget::default(),
@@ -76,11 +86,21 @@ impl<'a> Sequence<'a> {
 
     /// Processes a message. Returns the change if this message completes it.
     fn accept(&mut self, message: &v1::AssignmentsMessage) -> Result<Option<AssignmentChange>, CallError> {
-        if message.revision < *self.seen_revision {
-            return Err(CallError::Behind {
-                got: message.revision,
-                seen: *self.seen_revision,
-            });
+        let (got, seen) = (message.revision, self.seen.revision);
+        let is_of_other_cluster = seen > 0 && got.abs_diff(seen) >= limits::RESTORE_REVISION_GAP_MIN;
+        if got < seen {
+            if is_of_other_cluster {
+                tracing::warn!(
+                    got,
+                    seen,
+                    "refused the pods of a replaced cluster; stop its servers, or restart this agent to follow it"
+                );
+                return Err(CallError::Behind { got, seen });
+            }
+            let waited = self.seen.behind_since.get_or_insert_with(Instant::now).elapsed();
+            if self.had_complete || waited < limits::ROLLBACK_PATIENCE {
+                return Err(CallError::Behind { got, seen });
+            }
         }
         if !message.complete && !message.more && !self.had_complete {
             return Err(CallError::Malformed(
@@ -105,9 +125,17 @@ impl<'a> Sequence<'a> {
             return Ok(None);
         }
         self.had_complete = true;
-        *self.seen_revision = message.revision;
+        self.seen.revision = got;
+        let mut restore_hold = Duration::from_millis(message.restore_hold_ms.into());
+        // The servers may have passed the seen revision again by now.
+        if self.seen.behind_since.take().is_some() {
+            tracing::warn!(got, seen, "the servers have returned to older data; following them");
+            restore_hold = restore_hold.max(limits::ROLLBACK_HOLD);
+        }
         Ok(Some(AssignmentChange {
             complete: change.complete,
+            restore_hold,
+            has_gone_back: is_of_other_cluster || !restore_hold.is_zero(),
             ..std::mem::take(&mut self.begun)
         }))
     }
@@ -205,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_revision_that_goes_back_is_refused() {
-        let mut seen = 0;
+        let mut seen = Seen::default();
         let mut first = Sequence::new(&mut seen);
         assert!(first.accept(&message(true, 7)).unwrap().unwrap().complete);
         assert!(first.accept(&message(false, 9)).is_ok());
@@ -221,9 +249,29 @@ mod tests {
         assert!(second.accept(&message(true, 9)).is_ok());
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_lasting_return_to_older_data_is_followed() {
+        let mut seen = Seen::default();
+        let mut connect = |revision| Sequence::new(&mut seen).accept(&message(true, revision));
+        assert!(!connect(9).unwrap().unwrap().has_gone_back);
+        assert!(connect(5).is_err());
+        assert_eq!(connect(10).unwrap().unwrap().restore_hold, limits::ROLLBACK_HOLD);
+        assert!(connect(5).is_err());
+        tokio::time::advance(limits::ROLLBACK_PATIENCE).await;
+        assert_eq!(connect(5).unwrap().unwrap().restore_hold, limits::ROLLBACK_HOLD);
+        assert!(!connect(6).unwrap().unwrap().has_gone_back);
+
+        let restored = 6 + i64::try_from(limits::RESTORE_REVISION_GAP_MIN).unwrap();
+        assert!(connect(restored).unwrap().unwrap().has_gone_back);
+        for _ in 0..2 {
+            assert!(connect(6).is_err(), "a replaced cluster is never followed");
+            tokio::time::advance(limits::ROLLBACK_PATIENCE).await;
+        }
+    }
+
     #[test]
     fn a_stream_begins_with_the_complete_set() {
-        let mut seen = 0;
+        let mut seen = Seen::default();
         let mut sequence = Sequence::new(&mut seen);
         assert!(matches!(
             sequence.accept(&message(false, 1)),
@@ -233,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_set_takes_effect_with_its_last_message() {
-        let mut seen = 0;
+        let mut seen = Seen::default();
         let mut sequence = Sequence::new(&mut seen);
         let with_secret = |complete, more| v1::AssignmentsMessage {
             more,

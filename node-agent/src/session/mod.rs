@@ -65,6 +65,10 @@ pub(crate) enum SessionEvent {
 pub(crate) struct AssignmentChange {
     /// This is the complete set, not a difference.
     pub(crate) complete: bool,
+    /// With `complete`: time for which stateful pods must not start.
+    pub(crate) restore_hold: std::time::Duration,
+    /// The cluster was restored, or its servers have returned to older data.
+    pub(crate) has_gone_back: bool,
     pub(crate) pods: Vec<Pod>,
     /// Uids of those `pods` that are only excerpts, because their namespace has no room for them.
     pub(crate) refused_pods: Vec<String>,

@@ -173,6 +173,14 @@ impl Tokens {
         known.get(uid)?.get(wanted).cloned()
     }
 
+    /// Makes every token due for renewal.
+    pub(crate) fn renew_all(&self) {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        for issued in known.values_mut().flat_map(BTreeMap::values_mut) {
+            issued.renew_at = 0;
+        }
+    }
+
     /// Returns the uids of the pods with a token that is due for renewal.
     pub(crate) fn due(&self) -> Vec<String> {
         let now = wall_now().seconds();

@@ -61,6 +61,7 @@ struct State {
     /// Streams that the agent was asked for: frames to it, and from it.
     streams: BTreeMap<String, (mpsc::Receiver<v1::StreamFrame>, mpsc::Sender<v1::StreamFrame>)>,
     withholds_assignments: bool,
+    restore_hold_ms: u32,
     network: BTreeMap<String, v1::NetworkEntry>,
     /// A batch with the status of this pod is refused.
     refused_uid: String,
@@ -249,6 +250,11 @@ impl TestCluster {
     /// Makes assignment streams say nothing at all.
     pub fn withhold_assignments(&self, withhold: bool) {
         self.state().withholds_assignments = withhold;
+    }
+
+    /// Makes later assignment streams delay stateful pods, as after a restore.
+    pub fn hold_after_restore(&self, milliseconds: u32) {
+        self.state().restore_hold_ms = milliseconds;
     }
 
     /// Refuses every batch of statuses that has this pod in it.
@@ -487,6 +493,7 @@ impl NodeAgent for TestCluster {
                     },
                     removals: Vec::new(),
                     more: false,
+                    restore_hold_ms: state.restore_hold_ms,
                 };
                 (complete, cluster.changes.subscribe())
             };

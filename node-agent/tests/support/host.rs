@@ -2,6 +2,7 @@
 
 use super::namespace::Namespace;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
@@ -9,6 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use trireme_node_agent::TunnelSettings;
 use trireme_node_agent::network::pods::{NodeNetwork, PluginDirectories, PodNetwork};
@@ -22,6 +24,7 @@ const PORT: u16 = 8080;
 /// A machine with the network plugin.
 pub struct Host {
     pub namespace: Namespace,
+    pub stranded: watch::Sender<BTreeSet<String>>,
     directory: TempDir,
 }
 
@@ -44,6 +47,7 @@ impl Host {
     pub fn new(ranges: &[&str]) -> Self {
         let host = Self {
             namespace: Namespace::new(),
+            stranded: watch::Sender::default(),
             directory: tempfile::tempdir().unwrap(),
         };
         let program = Path::new(env!("CARGO_BIN_EXE_trireme-shim"));
@@ -165,6 +169,7 @@ impl<'scope> Agent<'scope> {
             instance: "node".to_owned(),
             file: host.file(),
             runtime: Arc::new(FakeRuntime::with_images(&[])),
+            stranded: host.stranded.clone(),
             owns_runtime: true,
             tunnel: TunnelSettings::default(),
         };

@@ -68,6 +68,7 @@ use crate::{
         leader_contact::LeaderContact,
         missing_key::MissingKey,
         network_feed::NetworkFeed,
+        restore_hold::RestoreHold,
         sessions::{LogFrame, NodeSessions},
         tunnel::holding,
         usage::UsageReports,
@@ -101,6 +102,8 @@ pub(crate) struct NodeAgentService {
     pub(crate) leader_contact: Arc<LeaderContact>,
     /// Tells when nodes must get their Secrets from another server.
     pub(crate) missing_key: Arc<MissingKey>,
+    /// Tells how long stateful pods must wait after a restore.
+    pub(crate) restore_hold: Arc<RestoreHold>,
     /// The network state that agents receive.
     pub(crate) network: Arc<NetworkFeed>,
     /// Addresses of all servers, for agents.
@@ -609,7 +612,7 @@ impl NodeAgentService {
         };
         let mut positions = self.network.positions();
         let mut position = None;
-        // True until the agent has heard of `wanted`, the highest revision that it asked about.
+        // True until the agent has heard of `wanted`, the revision that it asked about last.
         let mut must_tell = wanted > 0;
         loop {
             positions.borrow_and_update();
@@ -631,7 +634,7 @@ impl NodeAgentService {
                 }
                 () = self.network.reached(wanted), if must_tell => {}
                 request = requests.message() => match request {
-                    Ok(Some(request)) if request.revision > wanted => (wanted, must_tell) = (request.revision, true),
+                    Ok(Some(request)) if request.revision != wanted => (wanted, must_tell) = (request.revision, true),
                     Ok(Some(_)) => {}
                     Ok(None) | Err(_) => return Ok(()),
                 },
@@ -793,7 +796,11 @@ impl NodeAgentService {
                 feed.send(&message).await?;
             }
         }
-        let last = messages.finish(difference.complete, difference.removals);
+        let mut last = messages.finish(difference.complete, difference.removals);
+        if last.complete {
+            let hold = self.restore_hold.remaining(&*self.kv).await?;
+            last.restore_hold_ms = u32::try_from(hold.as_millis()).unwrap_or(u32::MAX);
+        }
         feed.send(&last).await
     }
 

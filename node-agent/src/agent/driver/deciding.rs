@@ -78,7 +78,7 @@ impl Driver {
         self.admit(uid);
         self.give_user_ids(uid);
         self.resize(uid);
-        self.find_taken_claim(uid, now.tick);
+        self.find_hold(uid, now.tick);
         while self.decide_next(uid, now) {}
     }
 

@@ -57,6 +57,7 @@ impl Driver {
         self.publish_running(&inventory);
         self.watch_exits(&inventory);
         self.distribute(inventory);
+        self.find_stranded();
         drop_old_sandboxes(self.pods.values_mut());
         self.are_local_pods_stale = true;
     }

@@ -8,6 +8,7 @@ mod admitting;
 mod deciding;
 mod ending;
 mod exits;
+mod holding;
 mod listing;
 mod logging;
 mod network;
@@ -55,7 +56,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use trireme_client::Switcher;
@@ -170,8 +171,12 @@ pub(in crate::agent) struct Driver {
     is_in_service: bool,
     /// Pods may have changed since they were published to the network.
     are_local_pods_stale: bool,
-    /// Names of deleted volumes whose removal has started.
-    volume_removals: BTreeSet<String>,
+    /// Ids of the sandboxes with an address outside the node's ranges.
+    stranded: watch::Receiver<BTreeSet<String>>,
+    /// Removals of deleted volumes that have started, by name.
+    volume_removals: BTreeMap<String, AbortHandle>,
+    /// Time before which stateful pods do not start, because the cluster was restored.
+    restore_hold_until: Tick,
     static_pods: Static,
 }
 
@@ -266,7 +271,9 @@ impl Driver {
             tidy_at: now,
             is_in_service: false,
             are_local_pods_stale: false,
-            volume_removals: BTreeSet::new(),
+            stranded: watch::Sender::default().subscribe(),
+            volume_removals: BTreeMap::new(),
+            restore_hold_until: Now::read().tick,
             static_pods: Static::default(),
         };
         for (uid, journal) in journals {
@@ -408,6 +415,9 @@ impl Driver {
                 self.are_local_pods_stale = true;
                 self.is_node_stale = true;
                 self.static_pods.is_stale = true;
+                if change.complete {
+                    self.follow_restore(&change);
+                }
                 let refused = std::mem::take(&mut change.refused_pods);
                 let touched = self.world.apply(change);
                 for uid in &touched.pods {

@@ -7,7 +7,9 @@ use crate::network::PortScanner;
 use crate::network::local::{LocalPod, ObjectState};
 use crate::pod::spec::spec_of;
 use crate::runtime::SandboxState;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
+use tokio::sync::watch;
 
 impl Driver {
     /// Tells the cluster from now on if pods cannot get addresses, and at which ports programs of the machine listen.
@@ -19,6 +21,26 @@ impl Driver {
             let (scanner, network) = (PortScanner::load(&config.data_dir), self.context.network.clone());
             let listing = crate::node::keep_ports_listed(scanner, network, addresses, config.tunnel_port(), node);
             self.session.spawn(listing);
+        }
+    }
+
+    /// Gives pods a new sandbox from now on if `stranded` names their present one.
+    pub(in crate::agent) fn replace_stranded(&mut self, stranded: watch::Receiver<BTreeSet<String>>) {
+        self.stranded = stranded;
+    }
+
+    /// Marks the pods whose sandbox is stranded.
+    pub(super) fn find_stranded(&mut self) {
+        let stranded = self.stranded.borrow();
+        for state in self.pods.values_mut() {
+            let mut ids = state.observed.sandboxes.iter().map(|sandbox| &sandbox.id);
+            let found = ids.find(|id| stranded.contains(*id)).cloned();
+            if found != state.observed.stranded_sandbox {
+                if found.is_some() {
+                    tracing::warn!(pod = %state.identity, "a pod's address is outside the node's ranges; replacing its sandbox");
+                }
+                (state.observed.stranded_sandbox, state.is_dirty) = (found, true);
+            }
         }
     }
 

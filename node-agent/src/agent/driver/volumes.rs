@@ -33,20 +33,14 @@ impl Driver {
         }
     }
 
-    /// Makes a new pod wait for claims that others hold. The scheduler does not see a pod that was deleted by force, and does not
-    /// check one that is created with `nodeName`.
-    pub(super) fn find_taken_claim(&mut self, uid: &str, now: Tick) {
-        let Some(state) = self.pods.get(uid) else { return };
-        let taken = taken_claim(state, self.pods.values(), &self.world.references, now);
-        if let Some(state) = self.pods.get_mut(uid) {
-            state.observed.taken_claim = taken;
-        }
-    }
-
     /// Starts the removal of deleted volumes. A volume waits for pods that may still write to it.
     pub(super) fn remove_volumes(&mut self) {
         let removed = &self.world.removed_volumes;
-        self.volume_removals.retain(|name| removed.contains_key(name));
+        // An administrator can rescue a volume whose removal fails. The next attempt must not erase it.
+        let called_off = self
+            .volume_removals
+            .extract_if(.., |name, _| !removed.contains_key(name));
+        called_off.for_each(|(_, removal)| removal.abort());
         // Before the first list, pods of an earlier agent may be unknown.
         if removed.len() == self.volume_removals.len() || !self.world.is_complete || self.list_taken == 0 {
             return;
@@ -57,18 +51,18 @@ impl Driver {
             let is_older = |state: &PodState| deleted.is_none_or(|deleted| state.created_at() <= deleted.seconds);
             let holds = |state: &PodState| !state.is_assigned || (is_up(state) && is_older(state));
             let is_used = || self.pods.values().any(|state| holds(state) && may_use(state, volume));
-            if self.volume_removals.contains(name) || is_used() {
+            if self.volume_removals.contains_key(name) || is_used() {
                 continue;
             }
-            self.volume_removals.insert(name.clone());
             let (layout, cluster) = (self.context.layout.clone(), self.cluster.clone());
-            self.tasks.spawn(remove(layout, cluster, Arc::clone(volume)));
+            let removal = self.tasks.spawn(remove(layout, cluster, Arc::clone(volume)));
+            self.volume_removals.insert(name.clone(), removal);
         }
     }
 }
 
 /// Returns a claim of the pod that another pod holds. A pod that is up never waits.
-fn taken_claim<'a>(
+pub(super) fn taken_claim<'a>(
     state: &PodState,
     pods: impl Iterator<Item = &'a PodState>,
     references: &References,
@@ -137,7 +131,7 @@ fn has_mode(volume: &PersistentVolume, wanted: &str) -> bool {
 }
 
 /// Returns true while a container of the pod may run or be starting.
-fn is_up(state: &PodState) -> bool {
+pub(super) fn is_up(state: &PodState) -> bool {
     let mut sandboxes = state.observed.sandboxes.iter();
     sandboxes.any(|sandbox| sandbox.state == SandboxState::Ready) || state.observed.containers.iter().any(may_run)
 }

@@ -23,6 +23,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 pub(super) use attachment::enable_forwarding;
@@ -57,6 +58,8 @@ pub struct PodNetwork {
     pub owns_runtime: bool,
     /// Path of packets between nodes.
     pub tunnel: TunnelSettings,
+    /// Gets the ids of the sandboxes with an address outside the node's ranges. Their pods need new ones.
+    pub stranded: watch::Sender<BTreeSet<String>>,
 }
 
 /// Makes an address one of this machine's, without an interface to the outside.
@@ -150,6 +153,7 @@ impl PodNetwork {
                             tokio::spawn(stop_disconnected(Arc::clone(&self.runtime), lost));
                         }
                     }
+                    self.stranded.send_replace(upkeep.stranded().clone());
                     Changes { all: true, ..Changes::default() }
                 }
                 changes = route_changes(&mut watch) => {
@@ -194,12 +198,16 @@ impl PodNetwork {
             let written = match updated.map_err(io::Error::other).flatten() {
                 Ok(mut status) => {
                     std::mem::take(&mut status.warnings).into_iter().for_each(&warn);
-                    self.write(&node_network(&own, status, &upkeep))
+                    let node = node_network(&own, status, &upkeep);
+                    self.write(&node).map(|()| upkeep.set_ranges(node.ranges))
                 }
                 Err(error) => Err(error),
             };
-            if let Err(error) = written {
-                tracing::error!(%error, "the pod network cannot be brought up to date");
+            match written {
+                // A plugin that has read the former ranges needs a moment to record its addresses.
+                Ok(true) => checks.reset_after(limits::LINK_SETTLE_PERIOD),
+                Ok(false) => {}
+                Err(error) => tracing::error!(%error, "the pod network cannot be brought up to date"),
             }
         }
     }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::attachment::{Attachment, Record, detach, restore};
 use super::netlink::Kernel;
 use crate::limits;
+use crate::network::range::AddressRange;
 use crate::runtime::{SandboxInfo, SandboxState};
 
 /// Remembers what the last comparison found.
@@ -22,6 +23,10 @@ pub(super) struct Upkeep {
     orphans: BTreeMap<Attachment, Instant>,
     /// Addresses of sandboxes that another network plugin connected.
     foreign: BTreeSet<IpAddr>,
+    /// Ranges from which the network plugin takes addresses. Empty while they are unknown.
+    ranges: Vec<AddressRange>,
+    /// Sandboxes with an address outside these ranges.
+    stranded: BTreeSet<String>,
 }
 
 impl Upkeep {
@@ -36,6 +41,16 @@ impl Upkeep {
     /// Addresses that pods have by another network plugin.
     pub(super) fn foreign_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.foreign.iter().copied()
+    }
+
+    /// Takes the node's ranges. Returns true if they have changed, so that a check is due.
+    pub(super) fn set_ranges(&mut self, ranges: Vec<AddressRange>) -> bool {
+        std::mem::replace(&mut self.ranges, ranges) != self.ranges
+    }
+
+    /// Ids of the sandboxes that had an address outside the node's ranges at the last check.
+    pub(super) fn stranded(&self) -> &BTreeSet<String> {
+        &self.stranded
     }
 
     /// Compares the interfaces with the runtime's sandboxes. With `removes`, interfaces that have none for long are removed.
@@ -57,6 +72,7 @@ impl Upkeep {
             }
         };
         self.foreign = foreign(&sandboxes, &records);
+        self.stranded = stranded(&records, &self.ranges);
         if !removes {
             return lost;
         }
@@ -100,6 +116,13 @@ fn foreign(sandboxes: &[SandboxInfo], records: &[Record]) -> BTreeSet<IpAddr> {
     let others = sandboxes.iter().filter(|sandbox| sandbox.state == SandboxState::Ready);
     let others = others.filter(|sandbox| !own.contains(sandbox.id.as_str()));
     others.flat_map(|sandbox| sandbox.addresses.iter().copied()).collect()
+}
+
+/// Finds the sandboxes with an address of a former range, which a restore can take from the node. No other node routes to them.
+fn stranded(records: &[Record], ranges: &[AddressRange]) -> BTreeSet<String> {
+    let is_outside = |address: &IpAddr| !ranges.is_empty() && !ranges.iter().any(|range| range.contains(*address));
+    let outside = records.iter().filter(|record| record.addresses.iter().any(is_outside));
+    outside.map(|record| record.attachment.sandbox.clone()).collect()
 }
 
 /// Finds the sandboxes without an interface. Those of another network plugin have no record either, but a route.
@@ -195,6 +218,14 @@ mod tests {
         let records = [record("kept", "10.1.2.3")];
         assert_eq!(disconnected(&sandboxes, &records, |_| true), ["lost"]);
         assert!(disconnected(&sandboxes, &records, |_| false).is_empty());
+    }
+
+    #[test]
+    fn a_sandbox_outside_the_ranges_is_stranded() {
+        let records = [record("former", "10.1.2.9"), record("present", "10.1.3.9")];
+        assert!(stranded(&records, &[]).is_empty(), "no range is known");
+        let ranges = ["10.1.3.0/24", "fd00::/64"].map(|range| range.parse().unwrap());
+        assert_eq!(stranded(&records, &ranges), ["former".to_owned()].into());
     }
 
     #[test]

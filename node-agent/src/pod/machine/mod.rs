@@ -249,7 +249,8 @@ impl<'a> Machine<'a> {
         if let Some(step) = self.volumes_step(pod) {
             return step;
         }
-        let Some(sandbox) = self.ready_sandbox() else {
+        let stranded = self.input.observed.stranded_sandbox.as_ref();
+        let Some(sandbox) = self.ready_sandbox().filter(|sandbox| Some(&sandbox.id) != stranded) else {
             return self.replace_sandbox(pod);
         };
         if let Some(surplus) = self.surplus_sandbox(sandbox) {
@@ -334,10 +335,9 @@ impl<'a> Machine<'a> {
 
     /// Returns `None` if the volumes are ready, else the operation that they need, if any.
     fn volumes_step(&mut self, pod: &Pod) -> Option<Option<Operation>> {
-        if let Some(claim) = &self.input.observed.taken_claim {
-            let message = format!("another pod on the node still uses claim {claim:?}");
+        if let Some(reason) = &self.input.observed.hold {
             self.wake(self.input.now.tick.plus(limits::RELIST_PERIOD));
-            return self.wait_for_volumes(&message);
+            return self.wait_for_volumes(reason);
         }
         match &self.input.observed.volumes {
             VolumeObservation::Ready => None,
@@ -386,6 +386,11 @@ impl<'a> Machine<'a> {
                 self.note_interruption(info);
             }
             return Some(stop);
+        }
+        if let Some(stranded) = self.ready_sandbox() {
+            return Some(Operation::StopSandbox {
+                sandbox_id: stranded.id.clone(),
+            });
         }
         // A finished pod does not stop a dead sandbox. The release of its volumes kills what the runtime has lost with it.
         self.journal.holds_volumes |= !self.input.observed.sandboxes.is_empty();
