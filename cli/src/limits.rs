@@ -58,7 +58,7 @@ pub(crate) const RECENT_LOG_REPEATS_PERIOD: Duration = Duration::from_secs(60);
 /// Largest page of metrics in a support bundle, in bytes.
 pub(crate) const SUPPORT_PAGE_MAX_BYTES: usize = 64 << 20;
 
-/// Timeout for asking the cluster about a server that is being removed.
+/// Timeout for asking the cluster about a server that is being installed or removed.
 pub(crate) const FAREWELL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Period in which a starting server asks itself whether it is ready.

@@ -241,6 +241,14 @@ async fn run_service(daemon: Daemon, prepared: &Prepared, has_changed: bool) -> 
     if has_changed {
         service::systemctl(&["daemon-reload"]).await?;
     }
+    // A running agent reads neither a token nor a new address. Its containers outlive the stop.
+    let needs_token = !prepared.has_joined;
+    if daemon == Daemon::Agent
+        && ((needs_token && service::is_active(daemon).await)
+            || ((needs_token || has_changed) && service::is_activating(daemon).await))
+    {
+        service::systemctl(&["stop", service]).await?;
+    }
     if service::is_active(daemon).await {
         say(match (has_changed, daemon) {
             (false, _) => format!("{service} runs already, and nothing has changed"),

@@ -1,6 +1,6 @@
 //! `uninstall` command: removes the servers and agents that `install` has made from this machine.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result};
 use clap::Args;
@@ -14,6 +14,7 @@ use crate::config_file::flags::{failure_in, parse_alone};
 use crate::config_file::{ConfigFile, DEFAULT_PATH, Daemon, edit};
 use crate::exit::{Exit, Failure};
 use crate::install::delete::delete_data;
+use crate::install::prepare::cluster_seen_by;
 use crate::install::removal::{Installed, Standing, VOLUMES, contents, describe};
 use crate::install::target::Target;
 use crate::install::unit::{PACKAGED_UNITS, UNITS};
@@ -21,7 +22,7 @@ use crate::install::{machine, service};
 use crate::limits;
 use crate::local::progress::Progress;
 use crate::output::{is_confirmed, print, warn};
-use crate::session::{ConnectArgs, Session};
+use crate::session::Session;
 
 /// Program that `install` copies.
 const PROGRAM: &str = "/usr/local/bin/trireme";
@@ -236,23 +237,20 @@ struct Membership {
     status: StatusResponse,
     /// Id of the server. Its name may belong to the server that has replaced it.
     id: u64,
+    /// Id of its cluster. A restored cluster can answer at the same address, and have another server with this id.
+    cluster_id: String,
 }
 
 impl Membership {
     /// Asks the cluster. Returns `None` if it does not answer.
     async fn read(server: &Installed) -> Option<Self> {
-        let id = identity_in(&server.data_dir)?.server_id;
-        let kubeconfig: PathBuf = server.data_dir.join("admin.kubeconfig");
-        let session = Session::open(&ConnectArgs {
-            kubeconfig: Some(kubeconfig.display().to_string()),
-            ..ConnectArgs::default()
-        });
-        let session = session.ok()?;
-        let status = tokio::time::timeout(limits::FAREWELL_TIMEOUT, session.client.cluster_status()).await;
+        let identity = identity_in(&server.data_dir)?;
+        let (session, status) = cluster_seen_by(&server.data_dir, Vec::new()).await?;
         Some(Self {
-            status: status.ok()?.ok()?,
+            status,
             session,
-            id,
+            id: identity.server_id,
+            cluster_id: identity.cluster_id,
         })
     }
 
@@ -265,7 +263,8 @@ impl Membership {
     }
 
     fn own(&self) -> Option<&Member> {
-        self.status.members.iter().find(|member| member.id == self.id)
+        let found = self.status.members.iter().find(|member| member.id == self.id);
+        found.filter(|_| self.status.cluster_id == self.cluster_id)
     }
 
     /// Removes the server from the cluster, so that the others do not wait for it.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use trireme_client::token::{CaDigest, Token};
+use trireme_proto::v1::StatusResponse;
 
 use super::checks::{self, Finding, Needs};
 use super::plan::{self, Plan};
@@ -15,6 +16,8 @@ use crate::command::server::{default_name, identity_in, known_host};
 use crate::config_file::flags::parse_alone;
 use crate::config_file::{ConfigFile, DEFAULT_PATH, Daemon, Settings, edit};
 use crate::exit::{Exit, Failure};
+use crate::limits;
+use crate::session::{ConnectArgs, Session};
 
 /// Content of the files, and what the start needs.
 pub(crate) struct Prepared {
@@ -44,7 +47,13 @@ pub(crate) async fn prepare(
     let plan = Plan::new(daemon, given, &present, host.as_deref())?;
     let section = merged(&plan.lasting);
     let data_dir = plan::data_dir(daemon, &section).to_owned();
+    if daemon == Daemon::Agent && !is_image && file.section(daemon).is_some() {
+        keep_agent_directory(plan::data_dir(daemon, &present), &data_dir)?;
+    }
     let has_joined = !is_image && has_joined(daemon, &data_dir, &plan.first)?;
+    if daemon == Daemon::Server && has_joined {
+        refuse_replaced(&data_dir, &plan.first).await?;
+    }
     plan.check_cluster(daemon, &section, is_image || has_joined)?;
     let mut whole = section.clone();
     if !has_joined {
@@ -82,11 +91,70 @@ pub(crate) fn has_joined(daemon: Daemon, data_dir: &Path, first: &Settings) -> R
     match token {
         Some(token) if !known.is_empty() && !known.contains(&token.ca_digest) => {
             let message = format!("{} belongs to another cluster than the token", data_dir.display());
-            Err(Failure::new(Exit::WrongCluster, message)
-                .help("run `trireme uninstall` first, or choose another directory with --data-dir"))
+            let help = match daemon {
+                Daemon::Server => {
+                    "run `trireme uninstall` first, or choose another directory with --data-dir".to_owned()
+                }
+                Daemon::Agent => format!(
+                    "if that cluster has a new authority, remove {} and repeat this; pods and volumes stay. For another cluster, run \
+                     `trireme uninstall` first",
+                    data_dir.join("identity").display()
+                ),
+            };
+            Err(Failure::new(Exit::WrongCluster, message).help(help))
         }
-        _ => Ok(true),
+        _ => Ok(daemon == Daemon::Server || !trireme_node_agent::has_expired(data_dir)),
     }
+}
+
+/// Fails if the servers to join belong to a cluster that a restore has made from this one. It has the same authority. Two old servers
+/// would elect a leader, and serve the old state beside the new one.
+async fn refuse_replaced(data_dir: &Path, first: &Settings) -> Result<(), Failure> {
+    let given = first.get("join").into_iter();
+    let addresses = given.flat_map(|join| join.as_array().map_or(std::slice::from_ref(join), Vec::as_slice));
+    let addresses: Vec<String> = addresses.filter_map(|join| join.as_str().map(str::to_owned)).collect();
+    let Some(identity) = identity_in(data_dir).filter(|_| !addresses.is_empty()) else {
+        return Ok(());
+    };
+    match cluster_seen_by(data_dir, addresses).await {
+        Some((_, status)) if status.cluster_id != identity.cluster_id => {
+            let message = format!(
+                "{} belongs to a cluster that the one to join has replaced",
+                data_dir.display()
+            );
+            Err(Failure::new(Exit::WrongCluster, message)
+                .help("stop this server, move that directory aside with its backups, and repeat this"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Asks for the status of a cluster with the credentials in a server's directory: at `addresses`, or else at those of its own cluster.
+/// Returns `None` without an answer.
+pub(crate) async fn cluster_seen_by(data_dir: &Path, addresses: Vec<String>) -> Option<(Session, StatusResponse)> {
+    let session = Session::open(&ConnectArgs {
+        kubeconfig: Some(data_dir.join("admin.kubeconfig").display().to_string()),
+        server: addresses,
+        ..ConnectArgs::default()
+    });
+    let session = session.ok()?;
+    let status = tokio::time::timeout(limits::FAREWELL_TIMEOUT, session.client.cluster_status()).await;
+    Some((session, status.ok()?.ok()?))
+}
+
+/// Fails if an installed agent would leave its data directory behind. Its containers would run on unseen, and their replacements would get
+/// empty volumes.
+fn keep_agent_directory(installed: &Path, wanted: &Path) -> Result<(), Failure> {
+    let is_same = installed.canonicalize().ok() == wanted.canonicalize().ok();
+    if is_same || !installed.join("installation").exists() || wanted.join("installation").exists() {
+        return Ok(());
+    }
+    let message = format!(
+        "the installed agent has its pods and volumes in {}",
+        installed.display()
+    );
+    let help = "keep that directory, or drain the node, run `trireme uninstall` and move the volumes";
+    Err(Failure::new(Exit::Conflict, message).help(help))
 }
 
 /// Returns the present authorities of a member's cluster, and those at its join. Scripts keep their token after a rotation.
@@ -153,6 +221,17 @@ mod tests {
     use trireme_client::token::TokenRole;
 
     use super::*;
+
+    #[test]
+    fn an_agent_does_not_leave_its_directory_behind() {
+        let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let is_allowed = |wanted: &Path| keep_agent_directory(old.path(), wanted).is_ok();
+        assert!(is_allowed(new.path()), "it has never joined");
+        std::fs::write(old.path().join("installation"), "secret").unwrap();
+        assert!(is_allowed(old.path()) && !is_allowed(new.path()) && !is_allowed(&new.path().join("missing")));
+        std::fs::write(new.path().join("installation"), "secret").unwrap();
+        assert!(is_allowed(new.path()), "it was copied");
+    }
 
     #[test]
     fn the_token_of_the_join_is_accepted_after_a_rotation() {

@@ -50,6 +50,11 @@ pub(crate) async fn is_active(daemon: Daemon) -> bool {
     property(daemon, "ActiveState").await == "active"
 }
 
+/// Returns true if the service runs, but is not ready. An agent stays so for as long as it finds no server.
+pub(crate) async fn is_activating(daemon: Daemon) -> bool {
+    property(daemon, "ActiveState").await == "activating"
+}
+
 /// Starts a service with the machine from now on, and now. Waits until it is ready.
 pub(crate) async fn start(daemon: Daemon, progress: &Progress) -> Result<()> {
     let service = daemon.service();

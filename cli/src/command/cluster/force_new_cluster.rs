@@ -94,14 +94,17 @@ pub(crate) async fn restore(args: RestoreArgs) -> Result<()> {
         Some(_) | None => String::new(),
     };
     let agents = if keeps_authority {
-        "The certificates of agents and administrators stay valid, unless `rotate-ca` ran after these keys were saved."
+        "The certificates of agents and administrators stay valid, unless `rotate-ca` ran after these keys were saved.\n\
+         Tokens, permissions and nodes that were revoked after the backup work again: revoke them anew."
     } else {
-        "The certificate authority is new: agents join with tokens (`trireme token create`)."
+        "The certificate authority is new: remove `identity` in each agent's data directory, and let it join with a token\n\
+         (`trireme token create`). Its pods and volumes stay."
     };
     let start = start_command(&name, &data_dir);
     say(format!(
         "{} restored{log}: revision {} of cluster {}; it continues with revision {}.\n{agents}\nStart its first server, and \
-         then let others join (`trireme cluster add`):\n\n  {start}\n",
+         then let others join (`trireme cluster add`).\nMove their old data directories aside first: with these, they would \
+         revive the old cluster.\n\n  {start}\n",
         point.backup, cluster.former_revision, header.cluster_id, cluster.revision,
     ))
 }
