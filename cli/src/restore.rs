@@ -43,10 +43,23 @@ pub(crate) fn rank(plural: &str) -> usize {
     }
 }
 
-/// Returns true if a controller would make the object anew.
+/// Returns true if a controller would make the object anew. A StatefulSet would make its claims from its template, without their
+/// volumes and later sizes.
 pub(crate) fn has_controller(object: &Object) -> bool {
+    let is_claim = (object.api_version(), object.kind()) == ("v1", "PersistentVolumeClaim");
     let mut owners = object.list("/metadata/ownerReferences").iter();
-    owners.any(|owner| owner["controller"] == true)
+    owners.any(|owner| owner["controller"] == true && !(is_claim && owner["kind"] == "StatefulSet"))
+}
+
+/// Returns a volume with the policy `Retain`, if it has `Delete`. If its claim is gone by now, applying that would erase its data.
+pub(crate) fn retained(object: &Object) -> Option<Object> {
+    const POLICY: &str = "/spec/persistentVolumeReclaimPolicy";
+    if (object.api_version(), object.kind(), object.text(POLICY)) != ("v1", "PersistentVolume", "Delete") {
+        return None;
+    }
+    let mut volume = object.value().clone();
+    *volume.pointer_mut(POLICY)? = "Retain".into();
+    Object::new(volume).ok()
 }
 
 /// Returns true for a finished pod or Job. Its copy would run again.
@@ -74,6 +87,29 @@ mod tests {
             let job = Object::new(json!({"apiVersion": "batch/v1", "kind": "Job", "status": status}));
             assert_eq!(has_finished(&job.unwrap()), expected, "{condition}");
         }
+    }
+
+    #[test]
+    fn the_claims_of_a_stateful_set_come_back() {
+        for (kind, owner, expected) in [
+            ("PersistentVolumeClaim", "StatefulSet", false),
+            ("PersistentVolumeClaim", "Pod", true),
+            ("Pod", "StatefulSet", true),
+        ] {
+            let metadata = json!({"ownerReferences": [{"kind": owner, "controller": true}]});
+            let object = Object::new(json!({"apiVersion": "v1", "kind": kind, "metadata": metadata}));
+            assert_eq!(has_controller(&object.unwrap()), expected, "{kind} of {owner}");
+        }
+    }
+
+    #[test]
+    fn no_volume_of_a_backup_erases_its_data() {
+        let volume = |policy| {
+            let spec = json!({"persistentVolumeReclaimPolicy": policy});
+            Object::new(json!({"apiVersion": "v1", "kind": "PersistentVolume", "spec": spec})).unwrap()
+        };
+        assert_eq!(retained(&volume("Delete")).unwrap().value(), volume("Retain").value());
+        assert!(retained(&volume("Retain")).is_none());
     }
 
     #[test]

@@ -133,6 +133,8 @@ pub(crate) fn without_assignments(object: &Value) -> Value {
         "PersistentVolumeClaim" if object["metadata"]["annotations"][BOUND_BY_CONTROLLER].is_string() => {
             remove(&mut neat, "/spec", &["volumeName"]);
         }
+        // With the uid of a former claim, the volume would be released, and perhaps erased.
+        "PersistentVolume" => remove(&mut neat, "/spec/claimRef", &["resourceVersion", "uid"]),
         // The token of a former account would be deleted.
         "Secret" if object["type"] == "kubernetes.io/service-account-token" => {
             remove(

@@ -13,7 +13,7 @@ use crate::object::Object;
 use crate::output::table::Table;
 use crate::output::{Format, OutputArgs, neat, print, print_objects, tell_none_found, warn};
 use crate::resolve::Discovery;
-use crate::restore::{has_controller, has_finished, rank};
+use crate::restore::{has_controller, has_finished, rank, retained};
 
 /// Resources that the cluster writes itself, without an owner.
 const NOT_WRITTEN_BY_PEOPLE: [&str; 5] = ["endpoints", "events", "ipaddresses", "leases", "nodes"];
@@ -55,12 +55,23 @@ pub(super) async fn run(args: ShowArgs, namespace: &str) -> Result<()> {
     if let Some(time) = point.changed_at {
         tell!("State of {time}, from {}", point.backup);
     }
-    let (objects, unreadable) = find(&backup, &args.objects, namespace)?;
+    let (mut objects, unreadable) = find(&backup, &args.objects, namespace)?;
     // Printing ends the process if the reader has left, and the directory holds the whole state.
     drop(backup);
     drop(scratch);
 
     let format = args.output.format();
+    if !matches!(format, Format::Table | Format::Wide) {
+        for object in &mut objects {
+            if let Some(volume) = retained(object) {
+                tell!(
+                    "{} is printed with the policy Retain: Delete would erase it if its claim is gone",
+                    object.title()
+                );
+                *object = volume;
+            }
+        }
+    }
     match format {
         _ if objects.is_empty() => tell_none_found(namespace),
         Format::Table | Format::Wide => print(&table(&objects))?,

@@ -95,6 +95,8 @@ export function restorable(object: Json): Json {
     if (spec.clusterIP !== 'None') delete spec.clusterIP;
   } else if (type === 'v1/PersistentVolumeClaim') {
     if (object.metadata.annotations?.['pv.kubernetes.io/bound-by-controller']) delete spec.volumeName;
+  } else if (type === 'v1/PersistentVolume') {
+    remove(spec.claimRef, ['resourceVersion', 'uid']);
   } else if (type === 'v1/Secret' && neat.type === 'kubernetes.io/service-account-token') {
     remove(neat.metadata.annotations, ['kubernetes.io/service-account.uid']);
     remove(neat.data, ['token']);
