@@ -71,9 +71,11 @@ pub(crate) async fn run(args: UndoArgs, session: &Session) -> Result<()> {
     let latest = &versions[0];
     if latest.object.is_some() && latest.living().is_none() {
         let failure = nothing_to_undo(format!("{title} is still being deleted"));
-        return Err(failure
-            .help(format!("run this again when it is gone; see `trireme why {title}`"))
-            .into());
+        let help = format!(
+            "{}run this again when it is gone; see `trireme why {title}`",
+            rescue(&resource)
+        );
+        return Err(failure.help(help).into());
     }
     let (revision, wanted) = match args.to_revision {
         Some(revision) => (revision, object_at(&undo.resources, &place, revision).await?),
@@ -129,6 +131,17 @@ fn keep_data(seen: &Object, wanted: &Object) -> Result<(), Failure> {
     );
     Err(Failure::new(Exit::Conflict, message)
         .help("to use the volume again, remove its spec.claimRef and name it in a new claim"))
+}
+
+/// Returns the step that saves the data of an object whose deletion has begun. No undo brings it back later.
+fn rescue(resource: &ApiResource) -> &'static str {
+    match resource.plural.as_str() {
+        "namespaces" | "persistentvolumeclaims" | "persistentvolumes" | "statefulsets" => {
+            "first keep the data, which can be erased as soon as its pods have ended: for each volume, run `trireme patch pv NAME -p \
+             '{\"spec\":{\"persistentVolumeReclaimPolicy\":\"Retain\"}}'`. Then "
+        }
+        _ => "",
+    }
 }
 
 fn nothing_to_undo(message: String) -> Failure {

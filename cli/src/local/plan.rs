@@ -192,7 +192,7 @@ impl Plan {
         };
         let plan = serde_json::from_str(&text).map_err(|error| {
             let help = format!(
-                "it was edited by hand; `trireme down --wipe --data-dir {}` deletes the cluster",
+                "it was edited by hand; repair it, or end the cluster's processes and delete {}",
                 shell_word(layout.root().display())
             );
             Failure::new(Exit::Local, format!("{} is damaged: {error}", path.display())).help(help)

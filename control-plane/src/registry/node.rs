@@ -400,8 +400,9 @@ pub(crate) fn name_taken(name: &str) -> ApiError {
 
 fn runs_twice(name: &str) -> ApiError {
     ApiError::forbidden(format!(
-        "node \"{name}\" is alive with another copy of this data directory; stop one of the two agents, and start it with an \
-         empty --data-dir and another --name; if the directory was moved, this agent is accepted once the node counts as unreachable"
+        "node \"{name}\" is alive with another copy of this data directory; on the copy, start the agent with an empty \
+         --data-dir and another --name; to move the node, switch the other machine off, because containers outlive a stopped agent; this \
+         agent is accepted once the node counts as unreachable"
     ))
 }
 

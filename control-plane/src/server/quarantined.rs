@@ -35,7 +35,10 @@ pub(super) async fn serve(
 ) -> Result<(), ServerError> {
     let identity = &server_dir.identity;
     let remedy = match cause {
-        REMOVED | CLUSTER_REPLACED => {
+        CLUSTER_REPLACED => "if the other server only tests a backup, stop it and restart this one; otherwise stop this one and move its \
+                             data directory aside, because it holds backups and their keys"
+            .to_owned(),
+        REMOVED => {
             "stop it and delete its data directory; join it again with a new token if it is still needed".to_owned()
         }
         _ => format!("replace it: `trireme cluster replace {}`", identity.name),

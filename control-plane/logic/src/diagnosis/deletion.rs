@@ -18,7 +18,10 @@ use crate::{
 const KNOWN_FINALIZERS: [(&str, &str); 7] = [
     ("foregroundDeletion", "its dependents are deleted first"),
     ("orphan", "its dependents are released first"),
-    ("kubernetes.io/pvc-protection", "a pod still uses the claim"),
+    (
+        "kubernetes.io/pvc-protection",
+        "a pod still uses the claim; when it ends, a volume with the policy Delete is erased",
+    ),
     ("kubernetes.io/pv-protection", "a claim is still bound to the volume"),
     (
         "batch.kubernetes.io/job-tracking",

@@ -340,7 +340,8 @@ fn deletions_name_who_holds_them() {
     meta.finalizers = vec!["kubernetes.io/pvc-protection".into(), "example.com/backup".into()];
     assert_eq!(
         told(&world, &claim),
-        "is being deleted for 10m, held by finalizer kubernetes.io/pvc-protection: a pod still uses the claim\n\
+        "is being deleted for 10m, held by finalizer kubernetes.io/pvc-protection: a pod still uses the claim; when it ends, a volume with \
+         the policy Delete is erased\n\
          also held by finalizer example.com/backup: the program that set it must remove it"
     );
     let mut claim = claim;

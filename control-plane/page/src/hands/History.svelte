@@ -45,7 +45,10 @@
 
 {#if error}<Notice>{error}</Notice>{/if}
 {#if all.length && isEnding}
-  <Notice tone="warn">The object is still being deleted. It can be restored when it is gone.</Notice>
+  <Notice tone="warn">
+    The object is still being deleted. It can be restored when it is gone. The data of a volume stays only if its policy
+    is Retain by then.
+  </Notice>
 {:else if all.length && isHolderGone}
   <Notice tone="warn">
     This command restores it with its content: <code>trireme undo {target.kind.id}/{target.name}</code>

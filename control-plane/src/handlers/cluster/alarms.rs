@@ -63,7 +63,7 @@ fn remedy(kind: AlarmKind, server: &str) -> String {
     match kind {
         AlarmKind::Corrupt if server.is_empty() => {
             "nothing is written any more; restore a backup with `trireme cluster restore`, or find out which server is \
-             right and remove the others"
+             right, remove the others, and run `trireme cluster clear-alarm Corrupt`"
                 .to_owned()
         }
         AlarmKind::Corrupt => format!("`trireme cluster replace {server}`"),
