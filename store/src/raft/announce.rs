@@ -73,8 +73,8 @@ fn is_where(member: &Member, node: &Node) -> bool {
 
 async fn announce(node: &Node) {
     let change = Change::Update(node.config.server_id, node.config.node.clone());
-    if node.leader().is_some() {
-        // The leader is known, so a normal change works.
+    // Another leader can have moved, too, so that only a third server reaches it.
+    if node.leader().is_some_and(|(id, _)| id == node.config.server_id) {
         match node.change_members(change).await {
             Ok(_) => tracing::info!(
                 peer = node.config.node.peer_address,
