@@ -86,9 +86,13 @@ impl Hierarchies {
             GroupVersion::V1 => {
                 for controller in V1_CONTROLLERS {
                     let hierarchy = self.root.join(controller);
-                    // A kernel can lack one.
+                    // A kernel can lack one, or a container can have an empty directory in its place.
+                    let is_unmounted = || !hierarchy.join(PROCESSES).exists();
                     if hierarchy.is_dir() {
-                        std::fs::create_dir_all(hierarchy.join(group))?;
+                        match std::fs::create_dir_all(hierarchy.join(group)) {
+                            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem && is_unmounted() => {}
+                            made => made?,
+                        }
                     }
                 }
                 let first = group.iter().next().unwrap_or_default();
