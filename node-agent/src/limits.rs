@@ -20,6 +20,12 @@ pub(crate) const OPERATION_BACKOFF_BASE: Duration = Duration::from_millis(500);
 pub(crate) const OPERATION_BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// Seconds between SIGTERM and SIGKILL if neither the pod nor its deletion sets a grace period.
 pub(crate) const TERMINATION_GRACE_DEFAULT_SECONDS: i64 = 30;
+/// Longest grace period in seconds that servers give the pods of a deleted node.
+pub(crate) const DELETED_NODE_TOLD_SECONDS: i64 = 6;
+/// Grace period in seconds if the agent learns of that deletion only when it registers. The pods are replaced 15 s after its last heartbeat.
+pub(crate) const DELETED_NODE_GRACE_SECONDS: i64 = 1;
+/// Time for which an agent that had a session waits for the assignments to tell of that deletion.
+pub(crate) const DELETED_NODE_PATIENCE: Duration = Duration::from_secs(1);
 /// Maximum grace period of a pod whose object is gone, in seconds. No quota counts such a pod, and its replacement may run.
 pub(crate) const REMOVED_GRACE_MAX_SECONDS: i64 = 30;
 /// Maximum grace period, in seconds. The servers have the same limit.

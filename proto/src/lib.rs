@@ -32,6 +32,9 @@ pub use typed_object::TypedObject;
 /// Annotation of a ConfigMap or Secret that a node receives without its content. The value is the reason.
 pub const WITHHELD_ANNOTATION: &str = "trireme.io/withheld";
 
+/// Key in the metadata of a refused session. The node is deleted, and its agent must end its pods: they are about to be replaced.
+pub const NODE_DELETED_METADATA: &str = "trireme-node-deleted";
+
 /// Descriptors of all services and messages except etcd's, without comments, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 

@@ -56,6 +56,8 @@ pub(in crate::agent) struct PodState {
     pub(in crate::agent) mirror: Option<String>,
     /// This static pod is being removed. If its manifest is there, it then starts afresh.
     pub(in crate::agent) is_retiring: bool,
+    /// Its node was deleted while the agent got no assignments.
+    has_lost_node: bool,
     /// The object's containers with probes, by name. Each round of the event loop reads them, and they can be large.
     probed: BTreeMap<String, Arc<Container>>,
     /// Containers whose stop has started.
@@ -222,8 +224,20 @@ impl PodState {
         self.is_deleted() || self.observed.journal.finished.is_some()
     }
 
+    /// Ends a pod of a deleted node, unless the assignments have told it to end soon. Returns true if that is new.
+    pub(in crate::agent) fn lose_node(&mut self) -> bool {
+        let is_told = self.is_deleted() && grace_seconds(self.pod.as_deref()) <= limits::DELETED_NODE_TOLD_SECONDS;
+        let is_new = !is_told && !self.observed.journal.is_static && !self.has_lost_node;
+        self.has_lost_node |= is_new;
+        self.is_dirty |= is_new;
+        is_new
+    }
+
     pub(in crate::agent) fn goal(&self, is_world_complete: bool) -> Goal {
         match (self.is_assigned, is_world_complete) {
+            _ if self.has_lost_node => Goal::End {
+                grace_seconds: limits::DELETED_NODE_GRACE_SECONDS,
+            },
             (true, _) if !self.is_deleted() => Goal::Run,
             // Stop nothing before the first complete assignment set. Manifests are known from the start.
             (false, false) if !self.observed.journal.is_static => Goal::Run,
@@ -977,5 +991,32 @@ mod tests {
             state.compare_report(&stored);
             assert_eq!((state.reported.is_none(), state.is_dirty), (is_corrected, is_corrected));
         }
+    }
+
+    #[test]
+    fn the_pods_of_a_deleted_node_end_without_assignments() {
+        let ending = |grace_seconds| Goal::End { grace_seconds };
+        let deleted = |seconds: i64| {
+            let meta =
+                serde_json::json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "deletionGracePeriodSeconds": seconds});
+            let object = trireme_proto::json::decode_value::<Pod>(&serde_json::json!({"metadata": meta}));
+            let mut state = PodState::default();
+            state.take_object(object.unwrap().value);
+            state.is_assigned = true;
+            state
+        };
+        let (short, told) = (limits::DELETED_NODE_GRACE_SECONDS, limits::DELETED_NODE_TOLD_SECONDS);
+        assert_eq!(PodState::default().goal(false), Goal::Run);
+        for (mut state, expected) in [
+            (PodState::default(), short),
+            (deleted(told), told),
+            (deleted(30), short),
+        ] {
+            state.lose_node();
+            assert_eq!(state.goal(false), ending(expected));
+        }
+        let mut of_manifest = PodState::default();
+        of_manifest.observed.journal.is_static = true;
+        assert!(!of_manifest.lose_node());
     }
 }

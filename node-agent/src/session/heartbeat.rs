@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
+use trireme_proto::NODE_DELETED_METADATA;
 use trireme_proto::api::core::v1::Node;
 use trireme_proto::api::storage::v1::CsiNode;
 use trireme_proto::v1::{self, session_request, session_response};
@@ -22,9 +23,19 @@ pub(super) async fn run(
     events: mpsc::Sender<SessionEvent>,
 ) {
     let (mut failures, mut refusals) = (0, 0);
+    let mut deleted_since: Option<Instant> = None;
     loop {
         let began = Instant::now();
         let Err(error) = one_session(&cluster, (&mut reports, &registered), &events).await;
+        let is_deleted =
+            matches!(&error, CallError::Status(status) if status.metadata().contains_key(NODE_DELETED_METADATA));
+        deleted_since = is_deleted.then(|| deleted_since.unwrap_or(began));
+        // An open stream of assignments is about to bring a longer grace period.
+        let is_due = |since: Instant| !*registered.borrow() || since.elapsed() >= limits::DELETED_NODE_PATIENCE;
+        if deleted_since.is_some_and(is_due) {
+            // The driver is gone only when the agent ends.
+            let _ = events.send(SessionEvent::NodeDeleted).await;
+        }
         if is_refusal(&error) {
             refusals = if registered.send_replace(false) {
                 1

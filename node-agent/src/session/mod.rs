@@ -53,6 +53,8 @@ pub(crate) enum SessionEvent {
         server: String,
         request: v1::StreamRequest,
     },
+    /// The node is deleted, and the cluster waits for the end of its pods.
+    NodeDeleted,
     /// The cluster no longer knows this pod.
     Gone {
         /// Uid of the pod.

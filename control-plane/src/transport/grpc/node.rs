@@ -143,10 +143,13 @@ impl NodeAgent for NodeAgentService {
         let program = hello.program.clone().unwrap_or_default();
         let served = release::own().serves_agent(&release::or_first(program.release.as_ref()));
         served.map_err(|why| ApiError::forbidden(format!("this agent {why}")))?;
-        let uid = self.register(&permit, &hello).await?;
+        let node = permit.require_node()?.to_owned();
+        let uid = match self.register(&permit, &hello).await {
+            Ok(uid) => uid,
+            Err(error) => return Err(self.refusal(&node, error).await),
+        };
 
         let (commands, outgoing) = mpsc::channel(SESSION_COMMANDS_IN_FLIGHT);
-        let node = permit.require_node()?.to_owned();
         let session = self.sessions.open(&node, commands.clone(), certificate);
         self.sessions.set_program(&node, program);
         self.heartbeats.record(
@@ -354,6 +357,26 @@ impl NodeAgentService {
         let memory = feed::count(&budget, OPEN_REQUEST_BYTES)?;
         let pieces = self.feeds.start(key, budget, work);
         Ok(feed::respond(holding(slot, holding(memory, pieces))))
+    }
+
+    /// Returns the status for a failed registration. An agent without a session gets no assignments, so the status tells it if the
+    /// pods of its deleted node must end (I7).
+    async fn refusal(&self, node: &str, error: ApiError) -> Status {
+        let must_end = || {
+            self.world
+                .read(|world| world.is_node_missing(node) && has_pods_to_end(world, node))
+        };
+        let mut status = Status::from(error);
+        // A stale world must not end the pods of a node that has registered again.
+        if must_end()
+            && let Ok(revision) = latest_revision(&*self.kv).await
+            && self.world.wait_for(revision).await.is_ok()
+            && must_end()
+        {
+            let yes = tonic::metadata::MetadataValue::from_static("true");
+            status.metadata_mut().insert(trireme_proto::NODE_DELETED_METADATA, yes);
+        }
+        status
     }
 
     /// Stores the node that an agent reports. Returns the uid of its object, once this server's world contains it.

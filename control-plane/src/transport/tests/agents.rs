@@ -141,10 +141,9 @@ async fn an_agent_whose_node_is_deleted_ends_its_pods_and_registers_again() {
         .await
         .expect("a set");
     assert!(set.complete && set.upserts.is_empty(), "{set:?}");
-    assert_eq!(
-        stranger.register().await.err().expect("not yet").code(),
-        Code::Unavailable
-    );
+    let refusal = stranger.register().await.err().expect("not yet");
+    assert_eq!(refusal.code(), Code::Unavailable);
+    assert!(refusal.metadata().contains_key(trireme_proto::NODE_DELETED_METADATA));
 
     // A ReplicaSet that names the node makes such pods for ever. The first agent does not get it, and no agent waits for it.
     pods.create(&mk_bound_pod("late", "n1")).await.expect("created");

@@ -440,6 +440,13 @@ impl Driver {
             }
             SessionEvent::FetchLogs { server, command } => self.send_log(server, command),
             SessionEvent::OpenStream { server, request } => self.open_stream(server, request),
+            SessionEvent::NodeDeleted => {
+                for uid in self.pods.keys().cloned().collect::<Vec<_>>() {
+                    if self.pods.get_mut(&uid).is_some_and(PodState::lose_node) {
+                        self.hasten_end(&uid);
+                    }
+                }
+            }
             SessionEvent::Gone { uid } => {
                 // Only the assignments decide whether the pod is still wanted.
                 if let Some(state) = self.pods.get_mut(&uid) {

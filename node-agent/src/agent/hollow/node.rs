@@ -139,7 +139,7 @@ impl HollowNode {
                 tokio::spawn(session::serve_stream(self.cluster.clone(), runtime, job));
             }
             // The assignments decide whether the pod is still wanted.
-            SessionEvent::Gone { .. } => {}
+            SessionEvent::NodeDeleted | SessionEvent::Gone { .. } => {}
         }
     }
 
