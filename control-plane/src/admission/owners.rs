@@ -11,9 +11,13 @@ use trireme_logic::{
     kind::KindInfo,
     kinds,
     object::{KindOps, Object},
+    world::owns_ingress,
 };
 use trireme_proto::{
-    api::meta::v1::{ManagedFieldsEntry, Time},
+    api::{
+        core::v1::Service,
+        meta::v1::{ManagedFieldsEntry, Time},
+    },
     json::transcode,
     parts::{self, Difference},
     schema::MessageSchema,
@@ -84,7 +88,13 @@ pub(crate) fn own_by_registry(old: &dyn Object, object: &mut dyn Object, now: Ti
 
 fn own_part(manager: Option<&str>, old: &dyn Object, object: &mut dyn Object, part: Part, now: Time) {
     let info = old.info();
-    let entries = apply::owners_before(part, old.metadata(), object.metadata());
+    let mut entries = apply::owners_before(part, old.metadata(), object.metadata());
+    if old.as_any().is::<Service>() {
+        // The owner of the addresses decides which checks a load balancer passes. Only a write to the status may make one.
+        let stored = old.metadata().managed_fields.iter().filter(|entry| owns_ingress(entry));
+        entries
+            .retain(|entry| !owns_ingress(entry) || stored.clone().any(|stored| stored.fields_v1 == entry.fields_v1));
+    }
     object.metadata_mut().managed_fields.clear();
     if entries.is_empty() {
         return;
@@ -170,6 +180,30 @@ mod tests {
     fn object(json: &Value) -> Box<dyn Object> {
         let ops = kinds::by_api_version("v1", "Pod").expect("served");
         ops.from_json_value(json.clone()).expect("a pod")
+    }
+
+    #[test]
+    fn only_a_write_to_the_status_owns_the_addresses_of_a_load_balancer() {
+        let service = |ip: &str| {
+            let json = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"},
+                "spec": {"type": "LoadBalancer"}, "status": {"loadBalancer": {"ingress": [{"ip": ip}]}}});
+            let ops = kinds::by_api_version("v1", "Service").expect("served");
+            ops.from_json_value(json).expect("a service")
+        };
+        let is_foreign = |service: &dyn Object| service.metadata().managed_fields.iter().any(owns_ingress);
+        let now = Time::default();
+        let mut old = service("10.0.0.1");
+        own_new(Some("tenant"), &mut *old, now).expect("JSON");
+        let mut written = service("10.0.0.2");
+        own_changed(Some("metallb"), &*old, &mut *written, Subresource::Status, now);
+        assert!(!is_foreign(&*old) && is_foreign(&*written));
+        for (before, expected) in [(&old, false), (&written, true)] {
+            let mut sent = before.clone_object();
+            let owners = &mut sent.metadata_mut().managed_fields;
+            owners.clone_from(&written.metadata().managed_fields);
+            own_changed(Some("tenant"), &**before, &mut *sent, Subresource::None, now);
+            assert_eq!(is_foreign(&*sent), expected);
+        }
     }
 
     /// Differences are found in the bytes, and the owners are those that a comparison of everything gives.

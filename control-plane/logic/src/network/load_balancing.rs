@@ -215,13 +215,16 @@ pub(crate) fn concerns_announcements(change: &Change, world: &World) -> bool {
 pub(crate) fn is_ours(service: &Service) -> bool {
     let is_our_class = |class: &Option<String>| match class {
         Some(class) => class == CLASS,
-        None => !metadata_of(service)
-            .managed_fields
-            .iter()
-            .any(crate::world::owns_ingress),
+        None => !has_foreign_addresses(service),
     };
     let spec = service.spec.as_ref();
     spec.is_some_and(|spec| spec.r#type == "LoadBalancer" && is_our_class(&spec.load_balancer_class))
+}
+
+fn has_foreign_addresses(service: &Service) -> bool {
+    let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
+    let mut owners = metadata_of(service).managed_fields.iter();
+    owners.any(crate::world::owns_ingress) && status.is_some_and(|status| !status.ingress.is_empty())
 }
 
 /// True if only nodes with endpoints take the traffic of such a service.
