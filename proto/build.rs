@@ -13,6 +13,8 @@ mod modules;
 mod names;
 #[path = "build/normalize.rs"]
 mod normalize;
+#[path = "build/rpc.rs"]
+mod rpc;
 #[path = "build/schema.rs"]
 mod schema;
 
@@ -91,8 +93,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     std::fs::write(out_dir.join("descriptors.bin"), descriptors.for_reflection(false))?;
     std::fs::write(out_dir.join("etcd_descriptors.bin"), descriptors.for_reflection(true))?;
 
+    let tonic_dir = out_dir.join("tonic");
+    std::fs::create_dir_all(&tonic_dir)?;
     let mut builder = tonic_prost_build::configure()
-        .out_dir(&out_dir)
+        .out_dir(&tonic_dir)
         .emit_rerun_if_changed(false)
         .btree_map(".")
         .bytes(".");
@@ -104,6 +108,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     builder = builder.extern_path(".kubernetes.meta.v1.Quantity", "crate::scalars::Quantity");
     builder.compile_fds(descriptors.for_prost())?;
+    for entry in std::fs::read_dir(&tonic_dir)? {
+        let entry = entry?;
+        let code = rpc::erase_unary_calls(&std::fs::read_to_string(entry.path())?);
+        std::fs::write(out_dir.join(entry.file_name()), code)?;
+    }
     // Lets the library include the peer package whether or not it has messages yet.
     let peer = out_dir.join("trireme.peer.v1.rs");
     if !descriptors.has_package("trireme.peer.v1") {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use crate::descriptors::{Field, Message, Shape, ValueType};
+use crate::descriptors::{Field, Message, ValueType};
 use crate::names;
 
 /// Messages whose JSON is not an object of their fields. Their code is in `src/scalars`.
@@ -79,41 +79,36 @@ fn write_message(code: &mut String, message: &Message, messages: &BTreeMap<Strin
             let last = index + count - 1;
             let _ = writeln!(
                 writes,
-                "if let Some(inlined) = &self.{ident} {{ inlined.write_fields(map)?; }}"
+                "if let Some(inlined) = &self.{ident} {{ inlined.write_fields(write); }}"
             );
             let _ = writeln!(
                 reads,
-                "{index}..={last} => self.{ident}.get_or_insert_default().read_field(index - {index}, map, context),"
+                "{index}..={last} => self.{ident}.get_or_insert_default().field_mut(index - {index}),"
             );
             index += count;
             continue;
         }
-        let write = if field.always { "write_always" } else { "write" };
-        let read = if field.shape == Shape::Optional {
-            "read_optional"
+        let write = format!("write({:?}, self.{ident}.view());", field.json_name);
+        let _ = if field.always {
+            writeln!(writes, "{write}")
         } else {
-            "read"
+            writeln!(writes, "if !self.{ident}.is_omitted() {{ {write} }}")
         };
-        let name = &field.json_name;
-        let _ = writeln!(writes, "json::{write}(map, {name:?}, &self.{ident})?;");
-        let _ = writeln!(reads, "{index} => json::{read}(map, &mut self.{ident}, context),");
+        let _ = writeln!(reads, "{index} => &mut self.{ident},");
         index += 1;
     }
     let _ = write!(
         code,
         "
-impl json::JsonMessage for {rust_name} {{
-    const NAME: &'static str = {name:?};
-    const KIND: Option<(&'static str, &'static str)> = {kind};
-    const FIELDS: &'static [&'static str] = &{names:?};
-    fn write_fields<M: serde::ser::SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {{
-        {writes}Ok(())
+impl json::Fields for {rust_name} {{
+    fn names(&self) -> &'static json::Names {{
+        &json::Names {{ message: {name:?}, kind: {kind}, fields: &{names:?} }}
     }}
-    fn read_field<'de, A: serde::de::MapAccess<'de>>(
-        &mut self, index: usize, map: &mut A, context: &mut json::Context,
-    ) -> Result<(), A::Error> {{
+    fn write_fields(&self, write: &mut dyn FnMut(&str, json::View<'_>)) {{
+        {writes}}}
+    fn field_mut(&mut self, index: usize) -> &mut dyn json::Field {{
         match index {{
-            {reads}_ => unreachable!(\"the index is one of FIELDS\"),
+            {reads}_ => unreachable!(\"the index is that of a name\"),
         }}
     }}
 }}

@@ -1,7 +1,7 @@
 //! API definitions: Kubernetes' objects and Trireme's services, as `.proto` files and as Rust types.
 //!
 //! Objects have Kubernetes' names, field numbers and JSON, so one type is used for gRPC, REST and Kubernetes' own
-//! protobuf. This package has no clock and no policy: defaults, validation and behaviour are in `trireme-logic`. Only
+//! protobuf. This package has no clock and no policy: defaults and validation are in `trireme-kinds`. Only
 //! [`files`] performs I/O.
 #![forbid(unsafe_code)]
 
@@ -13,6 +13,7 @@ pub mod parts;
 pub mod prometheus;
 pub mod quantity;
 pub mod release;
+mod rpc;
 mod scalars;
 pub mod schema;
 pub mod selector;
@@ -35,6 +36,15 @@ pub const WITHHELD_ANNOTATION: &str = "trireme.io/withheld";
 /// Key in the metadata of a refused session. The node is deleted, and its agent must end its pods: they are about to be replaced.
 pub const NODE_DELETED_METADATA: &str = "trireme-node-deleted";
 
+/// Beginning of the message that refuses a server with other settings.
+pub const SETTINGS_DIFFER: &str = "this server's settings differ from the cluster's";
+
+/// Annotation of an audit record with the revision of the request's last write. It links a version of an object to its user.
+pub const REVISION_ANNOTATION: &str = "trireme.io/revision";
+
+/// Start of the WebSocket subprotocol with the page's key. Browsers send no other header with a WebSocket.
+pub const PAGE_KEY_PROTOCOL: &str = "page-key.trireme.io.";
+
 /// Descriptors of all services and messages except etcd's, without comments, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
@@ -51,7 +61,7 @@ macro_rules! generated {
 /// Includes the generated code of a package of Kubernetes objects, with JSON and normalization.
 macro_rules! generated_objects {
     ($package:literal) => {
-        use crate::json;
+        use crate::json::{self, Field as _};
         generated!($package);
         include!(concat!(env!("OUT_DIR"), "/", $package, ".json.rs"));
         include!(concat!(env!("OUT_DIR"), "/", $package, ".normalize.rs"));
@@ -124,7 +134,10 @@ pub mod plugins {
 /// etcd's v3 API. Generated code requires the modules' names. Other code can use the shorter names.
 #[allow(unused_qualifications, rustdoc::all, clippy::all, reason = "generated code")]
 pub mod etcd {
-    pub use {etcdserverpb as server, mvccpb as kv, v3electionpb as election, v3lockpb as lock};
+    pub use etcdserverpb as server;
+    pub use mvccpb as kv;
+    pub use v3electionpb as election;
+    pub use v3lockpb as lock;
 
     /// Keys, watches, leases, members, maintenance.
     pub mod etcdserverpb {

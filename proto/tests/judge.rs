@@ -101,23 +101,39 @@ where
     let our_json = json::encode_value(&ours.value).unwrap();
     let theirs: Theirs = serde_json::from_value(sample.clone()).unwrap();
     let their_json = serde_json::to_value(&theirs).unwrap();
-    assert_eq!(normal(our_json.clone()), normal(their_json.clone()), "{}", Ours::NAME);
+    assert_eq!(
+        normal(our_json.clone()),
+        normal(their_json.clone()),
+        "{}",
+        Ours::default().names().message
+    );
 
     // The judge's own output, which nothing here shaped, must mean the same object to us.
     let again = json::decode_value::<Ours>(&their_json).unwrap();
-    assert_eq!(again.unknown_fields, Vec::<String>::new(), "{}", Ours::NAME);
+    assert_eq!(
+        again.unknown_fields,
+        Vec::<String>::new(),
+        "{}",
+        Ours::default().names().message
+    );
     assert_eq!(normal(json::encode_value(&again.value).unwrap()), normal(our_json));
 
     // Protobuf keeps every field too.
     let wire = ours.value.encode_to_vec();
-    assert!(Ours::decode(wire.as_slice()).unwrap() == ours.value, "{}", Ours::NAME);
+    assert!(
+        Ours::decode(wire.as_slice()).unwrap() == ours.value,
+        "{}",
+        Ours::default().names().message
+    );
     check_transcoding(&ours.value);
     theirs
 }
 
 /// JSON that is made without the object is the same text.
 fn check_transcoding<Ours: JsonMessage + prost::Message>(object: &Ours) {
-    let Some((api_version, kind)) = Ours::KIND else { return };
+    let Some((api_version, kind)) = Ours::default().names().kind else {
+        return;
+    };
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     let message = schema::kind(group, version, kind).unwrap();
     let mut text = Vec::new();
@@ -137,7 +153,7 @@ where
     Ours: JsonMessage + prost::Message + DeserializeOwned + Serialize + PartialEq,
     Theirs: DeserializeOwned + Serialize + std::fmt::Debug,
 {
-    let (api_version, kind) = Ours::KIND.unwrap();
+    let (api_version, kind) = Ours::default().names().kind.unwrap();
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     let message = schema::kind(group, version, kind).unwrap();
     let theirs = check_json::<Ours, Theirs>(&full(message));
@@ -156,7 +172,7 @@ where
     assert!(
         unset.is_empty(),
         "{}: fields that only the judge has: {unset:?}",
-        Ours::NAME
+        Ours::default().names().message
     );
 
     // Each field by itself: what is always written is written beside it.

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Context, JsonMessage, deserialize_message, serialize_message};
+use super::{Context, JsonMessage, Slot, View};
 use crate::limits::JSON_DEPTH_MAX;
 
 /// An object and its unknown fields.
@@ -31,11 +31,19 @@ pub struct DecodeError {
 /// Fails if the text is not JSON, nests deeper than [`JSON_DEPTH_MAX`], does not match the type, or has more than
 /// [`MESSAGES_MAX`](crate::limits::MESSAGES_MAX) messages.
 pub fn decode<T: JsonMessage>(text: &[u8]) -> Result<Decoded<T>, DecodeError> {
+    let mut value = T::default();
+    let unknown_fields = read_text(text, Slot::Message(&mut value))?;
+    Ok(Decoded { value, unknown_fields })
+}
+
+// This and the like functions below are not generic, so that each format is compiled once, in this crate.
+fn read_text(text: &[u8], slot: Slot<'_>) -> Result<Vec<String>, DecodeError> {
     check_depth(text)?;
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     let mut context = Context::default();
-    let result =
-        deserialize_message(&mut deserializer, &mut context).and_then(|value| deserializer.end().map(|()| value));
+    let result = slot
+        .read(&mut deserializer, &mut context)
+        .and_then(|()| deserializer.end());
     finish(result, context)
 }
 
@@ -43,9 +51,15 @@ pub fn decode<T: JsonMessage>(text: &[u8]) -> Result<Decoded<T>, DecodeError> {
 ///
 /// # Errors
 /// Fails if the value does not match the type, or has more than [`MESSAGES_MAX`](crate::limits::MESSAGES_MAX) messages.
-pub fn decode_value<T: JsonMessage>(value: &Value) -> Result<Decoded<T>, DecodeError> {
+pub fn decode_value<T: JsonMessage>(json: &Value) -> Result<Decoded<T>, DecodeError> {
+    let mut value = T::default();
+    let unknown_fields = read_value(json, Slot::Message(&mut value))?;
+    Ok(Decoded { value, unknown_fields })
+}
+
+fn read_value(json: &Value, slot: Slot<'_>) -> Result<Vec<String>, DecodeError> {
     let mut context = Context::default();
-    let result = deserialize_message(value, &mut context);
+    let result = slot.read(json, &mut context);
     finish(result, context)
 }
 
@@ -54,9 +68,11 @@ pub fn decode_value<T: JsonMessage>(value: &Value) -> Result<Decoded<T>, DecodeE
 /// # Errors
 /// Fails if a time is outside RFC 3339's range of years.
 pub fn encode<T: JsonMessage>(message: &T) -> Result<Vec<u8>, serde_json::Error> {
-    let mut text = Vec::new();
-    serialize_message(message, &mut serde_json::Serializer::new(&mut text))?;
-    Ok(text)
+    write_text(View::Message(message))
+}
+
+fn write_text(view: View<'_>) -> Result<Vec<u8>, serde_json::Error> {
+    serde_json::to_vec(&view)
 }
 
 /// Writes an object as a JSON value, with `apiVersion` and `kind` if it is a kind.
@@ -64,7 +80,11 @@ pub fn encode<T: JsonMessage>(message: &T) -> Result<Vec<u8>, serde_json::Error>
 /// # Errors
 /// Fails if a time is outside RFC 3339's range of years.
 pub fn encode_value<T: JsonMessage>(message: &T) -> Result<Value, serde_json::Error> {
-    serialize_message(message, serde_json::value::Serializer)
+    write_value(View::Message(message))
+}
+
+fn write_value(view: View<'_>) -> Result<Value, serde_json::Error> {
+    serde_json::to_value(view)
 }
 
 /// API version and kind in an object's JSON.
@@ -92,12 +112,9 @@ impl TypeMeta {
     }
 }
 
-fn finish<T>(result: Result<T, serde_json::Error>, context: Context) -> Result<Decoded<T>, DecodeError> {
+fn finish(result: Result<(), serde_json::Error>, context: Context) -> Result<Vec<String>, DecodeError> {
     match result {
-        Ok(value) => Ok(Decoded {
-            value,
-            unknown_fields: context.into_unknown_fields(),
-        }),
+        Ok(()) => Ok(context.into_unknown_fields()),
         Err(error) => Err(DecodeError {
             path: context.path(),
             message: error.to_string(),

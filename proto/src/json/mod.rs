@@ -11,19 +11,20 @@
 mod canonical;
 mod context;
 mod decode;
+mod field;
 mod message;
 mod transcode;
 mod untyped;
 mod value;
 
-pub use context::Context;
-pub use decode::{DecodeError, Decoded, TypeMeta, decode, decode_value, encode, encode_value};
-pub use message::{JsonMessage, deserialize_message, serialize_message};
-pub use transcode::{TranscodeError, transcode};
-pub use value::JsonValue;
-
 pub(crate) use canonical::is_canonical;
+pub use context::Context;
 pub(crate) use decode::check_depth;
-pub(crate) use message::{impl_serde, read, read_optional, write, write_always};
+pub use decode::{DecodeError, Decoded, TypeMeta, decode, decode_value, encode, encode_value};
+pub(crate) use field::{Field, Slot, View};
+pub use message::JsonMessage;
+pub(crate) use message::{Fields, Names, impl_serde};
+pub use transcode::{TranscodeError, transcode};
 pub(crate) use untyped::to_protobuf;
 pub(crate) use value::BASE64;
+pub use value::JsonValue;

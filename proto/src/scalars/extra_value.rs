@@ -6,17 +6,19 @@ use serde::{Deserializer, Serializer};
 
 use super::serde_by_json_value;
 use crate::api::{authentication, authorization, certificates};
-use crate::json::{Context, JsonValue};
+use crate::json::{Context, Field, JsonValue};
 
 macro_rules! list_in_json {
     ($($message:ty),*) => {$(
         impl JsonValue for $message {
             fn read<'de, D: Deserializer<'de>>(deserializer: D, context: &mut Context) -> Result<Self, D::Error> {
-                Vec::read(deserializer, context).map(|items| Self { items })
+                let mut items = Vec::new();
+                items.slot().read(deserializer, context)?;
+                Ok(Self { items })
             }
 
             fn write<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                self.items.write(serializer)
+                serializer.collect_seq(&self.items)
             }
 
             fn write_absent<S: Serializer>(serializer: S) -> Result<S::Ok, S::Error> {
