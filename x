@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
 # The one script for people and for CI: build, run, test, measure.
 #
-#   ./x up [--detach] [flags of `trireme up`]   build, start a local cluster, run examples/hello.yaml in it
+#   ./x up [--release] [--detach] [FLAG...]     build, start a local cluster, run examples/hello.yaml in it; --release builds the
+#                                               optimised binary; other flags are those of `trireme up`
 #   ./x down [--wipe]                           stop it
-#   ./x check                                   format, lints, unit tests of changed packages, a short simulation
-#   ./x test                                    everything that must pass before a change lands
-#   ./x fix                                     format, and apply the fixes that lints suggest
-#   ./x build                                   the release binary and the example images
+#   ./x check                                   format, lints and unit tests of the packages that changed
+#   ./x test [--full]                           what must pass before a change lands; --full adds repetitions, seed searches,
+#                                               packaging, rustdoc and licences
+#   ./x e2e [NAME...]                           only the end-to-end tests, or those of either tier whose name contains NAME
+#   ./x fix                                     format, apply the fixes that lints suggest, update tests/workspace-hack
+#   ./x build                                   the optimised binary, target/release/trireme, with fault injection for tests
 #   ./x package [--native]                      .deb, .rpm, container image and .tar.gz in target/package, for glibc 2.28 and
 #                                               later; with --native, for this distribution only
 #   ./x day-two [STEP...] [--previous PROGRAM]  three machines from the packages: upgrade, gameday, downgrade, replace, rotate,
@@ -35,14 +38,12 @@
 #   ./x bench page [--quick]                    the web page with 5,000 nodes, 50,000 pods and 2,000 changes a second
 #   ./x bench store [--quick] [--only GROUP]    the store compared with Debian's etcd
 #   ./x new kind NAME [GROUP/]VERSION | controller KIND    make the files of a new kind or controller
-#   ./x setup                                   install missing packages and Rust
+#   ./x setup                                   install missing packages, Rust and RocksDB
 set -euo pipefail
 cd "$(dirname "$0")"
+source deploy/build/tools.sh
 
 IMAGE_DIR=target/images
-
-say() { printf '\033[1m==>\033[0m %s\n' "$*"; }
-die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 
 as_root() {
     if [ "$(id -u)" -eq 0 ]; then
@@ -78,6 +79,7 @@ make make
 curl curl
 /etc/ssl/certs/ca-certificates.crt ca-certificates
 /usr/lib/llvm*/lib/libclang.so libclang-dev
+/usr/lib/*/libsnappy.a libsnappy-dev
 containerd containerd
 runc runc
 nft nftables
@@ -93,7 +95,7 @@ PACKAGES
         PATH="$HOME/.cargo/bin:$PATH"
     fi
     export PATH
-    deploy/build/rocksdb.sh
+    [ "${ROCKSDB_LIB_DIR:-auto}" != auto ] || deploy/build/rocksdb.sh >/dev/null
 }
 
 # The images of the demonstration and the tests, packed by the given program.
@@ -101,25 +103,16 @@ build_images() {
     TRIREME="$PWD/$1" deploy/build/image.sh >/dev/null
 }
 
-build_release() {
-    setup
-    deploy/build/page.sh
-    say "building target/release/trireme (the first time takes 20 to 45 minutes on two cores)"
-    cargo build --locked --release --package trireme
-    build_images target/release/trireme
-}
+# Every optimised build selects the same packages and features, so that all share their crates.
+RELEASE_BUILD=(--locked --release --package trireme --package trireme-tests --package trireme-bench
+    --features trireme/jemalloc,trireme/faults,trireme-tests/faults)
 
-# The program of the packages. It has its own compilers, so it shares nothing with other builds.
-build_portable() {
-    local target=$PWD/target/portable
-    setup
+build_release() {
     deploy/build/page.sh
-    deploy/build/portable.sh deploy/build/rocksdb.sh "$target/rocksdb"
-    say "building target/portable/release/trireme"
-    ROCKSDB_LIB_DIR=$target/rocksdb/lib ROCKSDB_INCLUDE_DIR=$target/rocksdb/include \
-        deploy/build/portable.sh cargo build --locked --release --package trireme --target-dir "$target"
-    deploy/package/check-portable.sh "$target/release/trireme"
-    build_images target/portable/release/trireme
+    setup
+    say "building target/release/trireme (the first time takes about 20 minutes on two cores)"
+    cargo build "${RELEASE_BUILD[@]}" --bin trireme "$@"
+    build_images target/release/trireme
 }
 
 install_package_tools() {
@@ -127,46 +120,62 @@ install_package_tools() {
 }
 
 package() {
-    local program
-    install_package_tools
+    local target=target compilers=()
     case "$*" in
-        "") program=target/portable/release/trireme; build_portable ;;
-        --native) program=target/release/trireme; build_release ;;
+        # Other compilers share nothing with the usual builds.
+        "") target=target/portable compilers=(deploy/build/portable.sh) ;;
+        --native) ;;
         *) die "unknown argument '$*': usage: ./x package [--native]" ;;
     esac
-    deploy/package/check-page.sh "$program"
-    deploy/package/build.sh "$program" "$IMAGE_DIR" target/package
-}
-
-# One build for both, so that the crates which they share are compiled once.
-build_bench() {
+    local binary=$target/dist/trireme
     setup
+    install_package_tools
     deploy/build/page.sh
-    say "building target/release/trireme and the benchmarks"
-    cargo build --locked --release --package trireme --package trireme-bench
-    build_images target/release/trireme
+    say "building $binary"
+    "${compilers[@]}" cargo build --locked --profile dist --package trireme --features jemalloc --target-dir "$target"
+    [ "$*" = --native ] || deploy/package/check-portable.sh "$binary"
+    deploy/package/check-page.sh "$binary"
+    build_images "$binary"
+    deploy/package/build.sh "$binary" "$IMAGE_DIR" target/package
 }
 
-# The program for `./x up`: built in half the time, and less optimised.
-build_up() {
-    setup
-    deploy/build/page.sh || say "the web page could not be built; the cluster runs without it"
-    say "building target/up/trireme"
-    build_with_progress --profile up --package trireme
-    build_images target/up/trireme
+up() {
+    local profile=debug flags=() flag
+    for flag; do
+        if [ "$flag" = --release ]; then profile=release; else flags+=("$flag"); fi
+    done
+    if [ "$profile" = release ]; then
+        build_release
+    else
+        deploy/build/page.sh || say "the web UI could not be built; the cluster runs without it"
+        setup
+        say "building target/debug/trireme"
+        build_with_progress
+        build_images target/debug/trireme
+        say "this is an unoptimised build, several times slower than Trireme is. To measure, use: ./x up --release"
+    fi
+    exec "target/$profile/trireme" up --image-dir "$IMAGE_DIR" --filename examples/hello.yaml "${flags[@]}"
+}
+
+down() {
+    local binary
+    for binary in target/{debug,release}/trireme; do
+        [ ! -x "$binary" ] || exec "$binary" down "$@"
+    done
+    die "trireme is not built: there is no local cluster of ./x up"
 }
 
 # Seconds between two lines about the progress of a build.
 PROGRESS_PERIOD_SECONDS=15
 # Number of third-party crates that take as long as one of our packages.
-OWN_PACKAGE_WEIGHT=40
+OWN_PACKAGE_WEIGHT=12
 
 # Runs `cargo build` and says how much of it is done, and how long the rest takes.
 build_with_progress() {
     local total finished=0 compiled=0 started=$SECONDS told=$SECONDS line weight
     total=$(cargo tree --locked --package trireme --edges normal,build --prefix none | sed 's/ (\*)$//' | sort -u |
         awk -v own="$OWN_PACKAGE_WEIGHT" '{ total += /\(\// ? own : 1 } END { print total }')
-    cargo build --locked --message-format json-render-diagnostics "$@" | while read -r line; do
+    cargo build --locked --message-format json-render-diagnostics | while read -r line; do
         case "$line" in
             *'"kind":["custom-build"]'*) continue ;;
             *'"reason":"compiler-artifact"'*'"package_id":"path+'*) weight=$OWN_PACKAGE_WEIGHT ;;
@@ -200,125 +209,116 @@ summary() {
     printf '%s\n' "${STEPS[@]}"
 }
 
-# Installs a cargo subcommand: ready-made from conda-forge where there is a program for that, else compiled once.
-install_cargo_tool() {
-    local name=$1 tools=${TRIREME_CACHE_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/trireme}/tools conda
-    PATH="$PATH:$tools/$name/bin"
-    export PATH
-    ! command -v "$name" >/dev/null || return 0
-    for conda in micromamba mamba conda; do
-        if command -v "$conda" >/dev/null; then
-            say "installing $name with $conda"
-            "$conda" create --yes --quiet --prefix "$tools/$name" --override-channels --channel conda-forge "$name" >/dev/null &&
-                return 0
-        fi
-    done
-    say "compiling $name (some minutes, once)"
-    cargo install --locked --quiet --root "$tools/$name" "$name"
+# install_tool COMMAND [PACKAGE]: puts a command on the PATH, from conda-forge if the host lacks it.
+install_tool() {
+    local prefix=$CACHE/tools/$1
+    export PATH="$PATH:$prefix/bin"
+    command -v "$1" >/dev/null || conda_install "$prefix" "${2:-$1}"
 }
 
-# Tests are built with all features of all packages, so that each crate is compiled once for them.
-TEST_BUILD=(--locked --workspace --all-features)
+install_cargo_tool() {
+    ! install_tool "$1" 2>/dev/null || return 0
+    say "compiling $1 (some minutes, once)"
+    cargo install --locked --quiet --debug --root "$CACHE/tools/$1" "$1"
+}
+
+setup_tests() {
+    setup
+    # protoc builds the etcd-client crate.
+    install_packages <<'PACKAGES'
+protoc protobuf-compiler
+/usr/include/google/protobuf/descriptor.proto libprotobuf-dev
+python3 python3
+PACKAGES
+    (install_packages) <<'PACKAGES' || say "tests that need these packages will be skipped"
+etcd etcd-server
+etcdctl etcd-client
+/usr/lib/python3*/ensurepip/__init__.py python3-venv
+openssl openssl
+prometheus prometheus
+PACKAGES
+    install_tool kubectl kubernetes-client || say "kubectl is missing (install it, or micromamba): tests that need it will be skipped"
+    [ "$(id -u)" -eq 0 ] || say "tests that need root will be skipped"
+    install_cargo_tool cargo-nextest
+}
 
 lints() {
     step "formatting" cargo fmt --all --check
-    step "lints" cargo clippy "${TEST_BUILD[@]}" --all-targets --quiet -- -D warnings
+    step "lints" cargo clippy --locked "$@" --all-targets --quiet -- -D warnings
 }
 
-# Runs tests, and ends with a digest of the failed ones. An error's backtrace would show only frames of the async runtime.
+# Runs tests, and ends with the slowest, the skipped and the failed ones.
 nextest() {
     local report=target/nextest/default/junit.xml code=0
     rm -f "$report"
     # The servers of the tests would wait for the disk while the kernel writes the build's files.
     sync --file-system .
-    RUST_LIB_BACKTRACE=0 cargo nextest run "${TEST_BUILD[@]}" --cargo-quiet "$@" || code=$?
-    [ "$code" -eq 0 ] || [ ! -s "$report" ] || python3 tests/failures.py "$report" >&2 || true
+    # An error's backtrace would show only frames of the async runtime.
+    RUST_LIB_BACKTRACE=0 cargo nextest run --locked --cargo-quiet "$@" || code=$?
+    [ ! -s "$report" ] || python3 tests/report.py "$report"
     return "$code"
 }
 
-# The nextest filter for the packages that differ from the branch upstream, and for all that depend on them.
+# Prints a `--package` flag for each package with a file that differs from the upstream branch, and `--workspace` if shared
+# settings do.
 changed_packages() {
-    local base file folder filter=
+    local base file directory
     base=$(git merge-base HEAD '@{upstream}' 2>/dev/null) || base=HEAD
-    while read -r file; do
-        folder=$(dirname "$file")
-        while [ "$folder" != . ] && [ ! -f "$folder/Cargo.toml" ]; do folder=$(dirname "$folder"); done
-        case "$folder:$file" in
-            .:*.md) ;;
-            # Outside of all packages: it may concern each of them.
-            .:*) filter="all()" && break ;;
-            *) filter="${filter:+$filter + }rdeps(=$(sed -n 's/^name = "\(.*\)"/\1/p' "$folder/Cargo.toml" | head -1))" ;;
-        esac
-    done < <({ git diff --name-only "$base" && git ls-files --others --exclude-standard; } | sort -u)
-    echo "${filter:-all()}"
+    { git diff --name-only "$base" && git ls-files --others --exclude-standard; } | while read -r file; do
+        directory=$(dirname "$file")
+        while [ ! -f "$directory/Cargo.toml" ]; do directory=$(dirname "$directory"); done
+        [[ $directory != . || ! $file =~ \.(toml|lock)$ ]] || echo --workspace
+        sed -n '/^name = /{s/.*"\(.*\)"/--package=\1/p;q}' "$directory/Cargo.toml"
+    done | sort -u
 }
 
 check() {
-    setup
-    install_test_packages
-    install_cargo_tool cargo-nextest
-    lints
-    step "unit tests of what changed" nextest --lib --bins --no-tests pass --filterset "$(changed_packages)"
-    step "simulation" simulate_some
+    local packages
+    mapfile -t packages < <(changed_packages)
+    [ "${#packages[@]}" -gt 0 ] || { say "no package has changed; ./x test tests everything"; return; }
+    setup_tests
+    lints "${packages[@]}"
+    step "unit tests" nextest "${packages[@]}" --no-tests pass --filterset 'not kind(test)'
     summary
 }
 
-simulate_some() {
-    cargo build "${TEST_BUILD[@]}" --quiet --bin soak
-    target/debug/soak sim --seeds 4 --fault-seconds 6
-}
-
-install_test_packages() {
-    # The etcd-client crate, which judges our etcd API in the tests, is built with it.
-    install_packages <<<$'protoc protobuf-compiler\n/usr/include/google/protobuf/descriptor.proto libprotobuf-dev'
-}
-
+# Builds the binaries that tests start, and the given test targets.
 build_tests() {
-    cargo build "${TEST_BUILD[@]}" --quiet --tests --bin trireme --bin test-plugins
-    mkdir -p target/faults
-    cp -f target/debug/trireme target/faults/trireme
-}
-
-# The program as users get it. The second package gives third-party crates the features that they have in the tests.
-build_program() {
-    local warnings
-    warnings=$(cargo build --locked --quiet --package trireme --package trireme-third-party 2>&1) || die "$warnings"
-    [ -z "$warnings" ] || die "warnings without the feature \`faults\`:"$'\n'"$warnings"
-    ! cmp --silent target/debug/trireme target/faults/trireme || die "the program and the one that can be broken are the same"
+    cargo build --locked --workspace --bins "$@"
     deploy/package/check-page.sh target/debug/trireme
-}
-
-# Programs of others that tests use. What cannot be installed is told by the tests as not tested.
-install_judges() {
-    command -v apt-get >/dev/null || return 0
-    (install_packages <<<$'etcd etcd-server\netcdctl etcd-client') ||
-        say "etcd and etcdctl could not be installed: what needs them is not tested"
-    (install_packages <<<$'python3 python3\n/usr/lib/python3*/ensurepip/__init__.py python3-venv\nopenssl openssl') ||
-        say "Python could not be installed: what needs it is not tested"
-    (install_packages <<<$'prometheus prometheus\npromtool prometheus') ||
-        say "Prometheus could not be installed: what needs it is not tested"
+    build_images target/debug/trireme
 }
 
 test_all() {
-    setup
-    install_test_packages
-    install_cargo_tool cargo-nextest
-    install_cargo_tool cargo-deny
-    install_package_tools
-    install_judges
-    export TRIREME_REQUIRE_CONTAINERD=${TRIREME_REQUIRE_CONTAINERD:-$([ "$(id -u)" -eq 0 ] && echo 1 || echo 0)}
-    # Clients of the Kubernetes API that the tests fetch by themselves, and tell as not tested where they cannot be had.
-    export TRIREME_REQUIRE_CLIENTS=${TRIREME_REQUIRE_CLIENTS:-$([ "${CI:-}" = true ] && [ "$(id -u)" -eq 0 ] && echo 1 || echo 0)}
-    step "web page: build, types, format, unit tests, size" deploy/build/page.sh check
-    lints
-    step "documentation" env RUSTDOCFLAGS="-D warnings" cargo doc "${TEST_BUILD[@]}" --no-deps --quiet
-    step "licences and sources" cargo deny --locked --log-level error check bans licenses sources
-    step "build: tests, and the program that can be broken" build_tests
-    step "build: the program" build_program
-    step "build: the example image" build_images target/debug/trireme
-    step "unit and integration tests" nextest --filterset 'not package(trireme-tests)'
-    step "end-to-end tests, chaos, simulation and the proof" nextest --filterset 'package(trireme-tests)'
+    local tier=()
+    case "$*" in
+        "") ;;
+        --full) tier=(--ignore-default-filter) ;;
+        *) die "unknown argument '$*': usage: ./x test [--full]" ;;
+    esac
+    # First, so that a missing Node.js is reported before anything is compiled.
+    step "web UI: build, types, format, unit tests, size" deploy/build/page.sh check
+    setup_tests
+    lints --workspace
+    if [ "$*" = --full ]; then
+        install_package_tools
+        install_cargo_tool cargo-deny
+        install_cargo_tool cargo-hakari
+        step "licences and sources" cargo deny --locked --all-features --log-level error check bans licenses sources
+        step "workspace-hack" cargo hakari generate --diff
+        step "documentation" env RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet
+        step "lints without fault injection" cargo clippy --locked --profile dist --package trireme --quiet -- -D warnings
+    fi
+    step "build" build_tests --tests
+    step "tests" nextest --workspace --tests "${tier[@]}"
     summary
+}
+
+e2e() {
+    setup_tests
+    deploy/build/page.sh
+    build_tests --test end_to_end
+    nextest --workspace --test end_to_end ${1:+--ignore-default-filter} "$@"
 }
 
 # All long runs, one after the other, each for a fifth of the time, and then the operators. One that finds something does not keep the others.
@@ -355,7 +355,7 @@ chaos_for() {
 
 # One of the runs that have no end of their own: `chaos`, `linear` or `sim`. Bugs can be planted; there is none unless it is asked for.
 long_run() {
-    cargo run --locked --profile sim --quiet --package trireme-tests --features faults --bin soak -- "$@"
+    cargo build "${RELEASE_BUILD[@]}" --bin soak && target/release/soak "$@"
 }
 
 operators() {
@@ -404,7 +404,7 @@ page() {
 
 fuzz() {
     # Not optimised, so that numbers that overflow are found, too.
-    cargo run --locked --quiet --package trireme-fuzz --bin fuzz -- "$@"
+    cargo build --locked --quiet --package trireme-fuzz --package trireme-workspace-hack && target/debug/fuzz "$@"
 }
 
 command=${1:-help}
@@ -415,20 +415,17 @@ case "$command" in
     package) package "$@" ;;
     day-two) day_two "$@" ;;
     vm) virtual_machine "$@" ;;
-    up)
-        build_up
-        exec target/up/trireme up --image-dir "$IMAGE_DIR" --filename examples/hello.yaml "$@"
-        ;;
-    down)
-        [ -x target/up/trireme ] || die "target/up/trireme is not built: there is no local cluster of ./x up"
-        exec target/up/trireme down "$@"
-        ;;
+    up) up "$@" ;;
+    down) down "$@" ;;
     check) check ;;
-    test) test_all ;;
+    test) test_all "$@" ;;
+    e2e) e2e "$@" ;;
     fix)
-        setup
+        setup_tests
+        install_cargo_tool cargo-hakari
+        cargo hakari generate
         cargo fmt --all
-        cargo clippy --locked --workspace --all-features --all-targets --fix --allow-dirty --allow-staged
+        cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
         ;;
     soak) soak "$@" ;;
     apps)
@@ -460,7 +457,7 @@ case "$command" in
     page) page test "$@" ;;
     bench)
         [ "${1:-}" != page ] || { page bench "${@:2}"; exit; }
-        build_bench
+        build_release --bin bench
         [ "${1:-}" != store ] || install_packages <<<"etcd etcd-server"
         exec target/release/bench --trireme target/release/trireme "$@"
         ;;

@@ -7,7 +7,6 @@ pub mod chaos;
 pub mod harness;
 #[path = "linear/mod.rs"]
 pub mod linear;
-#[cfg(feature = "sim")]
 #[path = "sim/mod.rs"]
 pub mod sim;
 #[path = "watch_rules/mod.rs"]

@@ -1,12 +1,12 @@
 //! Global flags and the list of commands.
 
 use clap::{Parser, Subcommand};
+use trireme_cli_runtime::exit::EXIT_CODES;
+use trireme_cli_runtime::session::ConnectArgs;
 
 use crate::command;
 use crate::config_file::flags::FileFlags;
-use crate::exit::EXIT_CODES;
 use crate::logging::LogArgs;
-use crate::session::ConnectArgs;
 
 /// Largest width of help texts, in columns.
 const HELP_COLUMNS: usize = 80;
@@ -58,93 +58,93 @@ pub(crate) enum Command {
     /// Run a node agent
     Agent(Box<command::agent::AgentArgs>),
     /// Show objects
-    Get(command::get::GetArgs),
+    Get(trireme_kubectl::get::GetArgs),
     /// Show objects in detail, with their events
-    Describe(command::describe::DescribeArgs),
+    Describe(trireme_kubectl::describe::DescribeArgs),
     /// Create or update objects from manifests
-    Apply(command::apply::ApplyArgs),
+    Apply(trireme_kubectl::apply::ApplyArgs),
     /// Show what applying manifests would change, and where the pods would run
-    Plan(command::plan::PlanArgs),
+    Plan(trireme_kubectl::plan::PlanArgs),
     /// Create objects
-    Create(command::create::CreateArgs),
+    Create(trireme_kubectl::create::CreateArgs),
     /// Run an image in a new pod
-    Run(Box<command::run::RunArgs>),
+    Run(Box<trireme_kubectl::run::RunArgs>),
     /// Create a service for the pods of an object
-    Expose(command::expose::ExposeArgs),
+    Expose(trireme_kubectl::expose::ExposeArgs),
     /// Show what applying manifests would change
-    Diff(command::diff::DiffArgs),
+    Diff(trireme_kubectl::diff::DiffArgs),
     /// Print the objects of a kustomization
-    Kustomize(command::kustomize::KustomizeArgs),
+    Kustomize(trireme_kubectl::kustomize::KustomizeArgs),
     /// Replace objects by those of manifests
-    Replace(command::replace::ReplaceArgs),
+    Replace(trireme_kubectl::replace::ReplaceArgs),
     /// Delete objects
-    Delete(command::delete::DeleteArgs),
+    Delete(trireme_kubectl::delete::DeleteArgs),
     /// Show the recent changes of an object
-    History(command::history::HistoryArgs),
+    History(trireme_kubectl::history::HistoryArgs),
     /// Revert the last change of an object, or its deletion
-    Undo(command::undo::UndoArgs),
+    Undo(trireme_kubectl::undo::UndoArgs),
     /// Change an object in an editor
-    Edit(command::edit::EditArgs),
+    Edit(trireme_kubectl::edit::EditArgs),
     /// Change fields of objects
-    Patch(command::patch::PatchArgs),
+    Patch(trireme_kubectl::patch::PatchArgs),
     /// Change images, variables, resources and other single fields
-    Set(command::set::SetArgs),
+    Set(trireme_kubectl::set::SetArgs),
     /// Change the number of replicas
-    Scale(command::scale::ScaleArgs),
+    Scale(trireme_kubectl::scale::ScaleArgs),
     /// Create an autoscaler
-    Autoscale(command::autoscale::AutoscaleArgs),
+    Autoscale(trireme_kubectl::autoscale::AutoscaleArgs),
     /// Watch and control the rollout of a deployment
-    Rollout(command::rollout::RolloutArgs),
+    Rollout(trireme_kubectl::rollout::RolloutArgs),
     /// Show the log of a container
-    Logs(command::logs::LogsArgs),
+    Logs(trireme_kubectl::logs::LogsArgs),
     /// Run a command in a container
-    Exec(command::exec::ExecArgs),
+    Exec(trireme_kubectl::exec::ExecArgs),
     /// Connect to the main process of a container
-    Attach(command::attach::AttachArgs),
+    Attach(trireme_kubectl::attach::AttachArgs),
     /// Forward local ports to a pod
-    PortForward(command::port_forward::PortForwardArgs),
+    PortForward(trireme_kubectl::port_forward::PortForwardArgs),
     /// Open the Kubernetes API on a local port
-    Proxy(command::proxy::ProxyArgs),
+    Proxy(trireme_kubectl::proxy::ProxyArgs),
     /// Copy files to and from containers
-    Cp(command::cp::CpArgs),
+    Cp(trireme_kubectl::cp::CpArgs),
     /// Wait until objects meet a condition
-    Wait(command::wait::WaitArgs),
+    Wait(trireme_kubectl::wait::WaitArgs),
     /// Explain why objects are pending, not ready or not deleted
-    Why(command::why::WhyArgs),
+    Why(trireme_kubectl::why::WhyArgs),
     /// Show an object with everything that belongs to it
-    Tree(command::tree::TreeArgs),
+    Tree(trireme_kubectl::tree::TreeArgs),
     /// Open the cluster's web page in a browser
-    Ui(command::ui::UiArgs),
+    Ui(trireme_kubectl::ui::UiArgs),
     /// Show who may do something
-    WhoCan(command::auth::WhoCanArgs),
+    WhoCan(trireme_kubectl::auth::WhoCanArgs),
     /// Stop scheduling new pods onto a node
-    Cordon(command::cordon::CordonArgs),
+    Cordon(trireme_kubectl::cordon::CordonArgs),
     /// Allow new pods on a node again
-    Uncordon(command::cordon::CordonArgs),
+    Uncordon(trireme_kubectl::cordon::CordonArgs),
     /// Remove all pods from a node
-    Drain(command::drain::DrainArgs),
+    Drain(trireme_kubectl::drain::DrainArgs),
     /// Change the taints of nodes
-    Taint(command::taint::TaintArgs),
+    Taint(trireme_kubectl::taint::TaintArgs),
     /// Change the labels of objects
-    Label(command::label::LabelArgs),
+    Label(trireme_kubectl::label::LabelArgs),
     /// Change the annotations of objects
-    Annotate(command::label::LabelArgs),
+    Annotate(trireme_kubectl::label::LabelArgs),
     /// Show events
-    Events(command::events::EventsArgs),
+    Events(trireme_kubectl::events::EventsArgs),
     /// Show the CPU and memory that pods and nodes use
-    Top(command::top::TopArgs),
+    Top(trireme_kubectl::top::TopArgs),
     /// Explain the fields of a kind
-    Explain(command::explain::ExplainArgs),
+    Explain(trireme_kubectl::explain::ExplainArgs),
     /// List the kinds of objects
-    ApiResources(command::api_resources::ApiResourcesArgs),
+    ApiResources(trireme_kubectl::api_resources::ApiResourcesArgs),
     /// List the API versions that the servers support
-    ApiVersions(command::cluster_info::ApiVersionsArgs),
+    ApiVersions(trireme_kubectl::cluster_info::ApiVersionsArgs),
     /// Show the addresses of the control plane
-    ClusterInfo(command::cluster_info::ClusterInfoArgs),
+    ClusterInfo(trireme_kubectl::cluster_info::ClusterInfoArgs),
     /// Choose the context and the namespace for the next commands
-    Use(command::config::UseArgs),
+    Use(trireme_kubectl::config::UseArgs),
     /// Show and change the kubeconfig file; check that of a server or agent
-    Config(command::config::ConfigArgs),
+    Config(trireme_kubectl::config::ConfigArgs),
     /// Build container images, and manage those of the nodes
     Image(command::image::ImageArgs),
     /// Show and change the cluster's servers
@@ -152,23 +152,23 @@ pub(crate) enum Command {
     /// Inject faults into the cluster, and report lost writes and times
     Gameday(command::gameday::GamedayArgs),
     /// Create credentials for people, and explain permissions
-    Auth(command::auth::AuthArgs),
+    Auth(trireme_kubectl::auth::AuthArgs),
     /// Show who did what
-    Audit(command::audit::AuditArgs),
+    Audit(trireme_kubectl::audit::AuditArgs),
     /// Approve and deny certificate requests
-    Certificate(command::certificate::CertificateArgs),
+    Certificate(trireme_kubectl::certificate::CertificateArgs),
     /// Create, list and revoke join tokens
-    Token(command::token::TokenArgs),
+    Token(trireme_kubectl::token::TokenArgs),
     /// Explain a pod's connections; read the files of a stopped server, and backups
     Debug(command::debug::DebugArgs),
     /// Put load on a cluster, to test and measure it
     Bench(command::bench::BenchArgs),
     /// Show the versions of this program and of the servers
-    Version(command::version::VersionArgs),
+    Version(trireme_kubectl::version::VersionArgs),
     /// Print a completion script for a shell
     Completion(command::completion::CompletionArgs),
     /// Explain the id of an error
-    Errors(command::errors::ErrorsArgs),
+    Errors(trireme_kubectl::errors::ErrorsArgs),
     /// Show the options that every command has
     Options(command::options::OptionsArgs),
     /// List the plugins on the path
@@ -195,8 +195,9 @@ impl Command {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::*;
     use clap::CommandFactory;
+
+    use super::*;
 
     #[test]
     fn the_command_line_is_consistent() {

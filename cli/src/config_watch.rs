@@ -8,10 +8,11 @@ use std::pin::pin;
 
 use anyhow::Result;
 use tokio_util::sync::CancellationToken;
+use trireme_cli_runtime::limits;
 use trireme_client::{Restarter, Switcher};
 
 use crate::config_file::flags::FileFlags;
-use crate::{limits, reload};
+use crate::reload;
 
 /// Runs `agent`. When the file has other valid settings than `started`, it stops the agent and starts this program again.
 pub(crate) async fn restart_on_change(
@@ -54,7 +55,7 @@ async fn changed(path: &Path, started: &FileFlags) {
             continue;
         }
         judged.clone_from(&seen);
-        match tokio::task::spawn_blocking(|| reload::read().map(|(flags, _)| flags)).await {
+        match trireme_task::spawn_blocking(|| reload::read().map(|(flags, _)| flags)).await {
             Ok(Ok(flags)) if flags != *started => return,
             Ok(Err(failure)) => {
                 tracing::error!(

@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use std::iter::Peekable;
 
 use clap::{ArgAction, Command};
+use trireme_cli_runtime::exit::Failure;
 
-use crate::exit::Failure;
 use crate::words::Line;
 
 /// Verbosity of `kubectl` from which it shows requests.

@@ -14,12 +14,12 @@ use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::{Context, Filter, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
-use trireme_control_plane::RecentLog;
+use trireme_base::recent_log::RecentLog;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::limits::{RECENT_LOG_REPEATS_MAX, RECENT_LOG_REPEATS_PERIOD};
 
 use self::bounded::BoundedLog;
 use crate::args::Command;
-use crate::exit::{Exit, Failure};
-use crate::limits::{RECENT_LOG_REPEATS_MAX, RECENT_LOG_REPEATS_PERIOD};
 
 /// Flags of the log.
 #[derive(Debug, Clone, Default, clap::Args)]

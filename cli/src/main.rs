@@ -5,80 +5,46 @@
 
 #![cfg_attr(not(test), deny(clippy::print_stderr))]
 
-#[macro_use]
-mod stderr;
-
-mod apply;
 mod args;
 mod command;
 mod complete;
 mod config_file;
 mod config_watch;
-mod container_start;
-mod definitions;
-mod duration;
-mod error_id;
-mod exit;
-mod follow;
 mod habits;
-mod history;
-mod holder;
-mod http;
-mod input;
 mod install;
-mod kinds_cache;
-mod kustomize;
 mod launch;
-mod limits;
 mod local;
 mod logging;
 mod notify;
-mod object;
 mod open_files;
 mod otlp;
-mod outcomes;
-mod output;
 mod plugins;
-mod pod_stream;
-mod pods;
-mod relay;
 mod reload;
-mod resolve;
-mod resources;
-mod restore;
-mod rollout;
-mod scratch;
-mod screen;
-mod selected;
-mod served;
-mod session;
-mod signals;
 mod support;
 mod usage;
 mod words;
-mod world;
-mod write_args;
-mod written;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
+use trireme_cli_runtime::tell;
 
 /// The system's allocator took a fifth of a busy server's CPU time. RocksDB uses this one too.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     // Container runtimes run this program as their network plugin, under another name.
-    if let Some(exit) = trireme_node_agent::plugin_main() {
+    if let Some(exit) = trireme_network::pods::plugin_main() {
         return exit;
     }
     let verb = std::env::args_os().nth(1).unwrap_or_default();
     if verb == "server" || verb == "agent" {
         reload::defer();
     }
-    #[cfg(feature = "faults")]
+    #[cfg(any(debug_assertions, feature = "faults"))]
     launch::pretend_release();
     // Servers and agents of other releases ask this before an upgrade.
     if verb == "__release" {
@@ -89,20 +55,20 @@ fn main() -> ExitCode {
     let verbose = cli.logging.init(&cli.command);
     let refuses_warnings = cli.logging.warnings_as_errors;
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
-    match command::run(cli).and_then(|()| output::no_warnings(refuses_warnings)) {
+    match command::run(cli).and_then(|()| trireme_cli_runtime::output::no_warnings(refuses_warnings)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            if let Some(failed) = error.downcast_ref::<exit::CommandFailed>() {
+            if let Some(failed) = error.downcast_ref::<trireme_cli_runtime::exit::CommandFailed>() {
                 tell!("{failed}");
                 return ExitCode::from(failed.0);
             }
-            if let Some(ended) = error.downcast_ref::<exit::Ended>() {
+            if let Some(ended) = error.downcast_ref::<trireme_cli_runtime::exit::Ended>() {
                 return ExitCode::from(ended.0);
             }
             if verbose {
                 tell!("{error:?}");
             }
-            let (failures, exit) = outcomes::report(&error);
+            let (failures, exit) = trireme_cli_runtime::outcomes::report(&error);
             usage::tell(&failures);
             ExitCode::from(usage::exit_code(&path, exit))
         }
@@ -123,12 +89,15 @@ fn parse(words: Vec<OsString>) -> (args::Cli, Vec<String>) {
         && let Some(plugin) = plugins::find(words.get(1..).unwrap_or_default(), &path)
     {
         let message = format!("cannot run the plugin: {}", plugin.exec());
-        give_up(&exit::Failure::new(exit::Exit::Local, message));
+        give_up(&trireme_cli_runtime::exit::Failure::new(
+            trireme_cli_runtime::exit::Exit::Local,
+            message,
+        ));
     }
     let typed = words.clone();
     let words = habits::adapt(words, &root).unwrap_or_else(|refusal| {
         usage::tell(&[refusal]);
-        std::process::exit(exit::Exit::Other as i32);
+        std::process::exit(trireme_cli_runtime::exit::Exit::Other as i32);
     });
     let line = config_file::flags::complete(words, &typed).unwrap_or_else(|failure| give_up(&failure));
     let matches = root.try_get_matches_from_mut(&line.words);
@@ -144,7 +113,7 @@ fn parse(words: Vec<OsString>) -> (args::Cli, Vec<String>) {
 }
 
 /// Ends this program before its command has started.
-fn give_up(failure: &exit::Failure) -> ! {
+fn give_up(failure: &trireme_cli_runtime::exit::Failure) -> ! {
     usage::tell(std::slice::from_ref(failure));
     std::process::exit(failure.exit as i32);
 }

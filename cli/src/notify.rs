@@ -12,9 +12,8 @@ use std::time::Duration;
 use anyhow::Result;
 use http::StatusCode;
 use tokio_util::sync::CancellationToken;
-
-use crate::http::{Connector, fetch};
-use crate::limits;
+use trireme_cli_runtime::http::{Connector, fetch};
+use trireme_cli_runtime::limits;
 
 /// Environment variable with the path of systemd's socket.
 pub(crate) const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
@@ -68,7 +67,7 @@ fn follow(shutdown: CancellationToken, grace: Duration, ready: impl Future<Outpu
     if std::env::var_os(SOCKET_VARIABLE).is_none() {
         return;
     }
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         tokio::select! {
             status = ready => {
                 send(&format!("READY=1\nSTATUS={status}"));

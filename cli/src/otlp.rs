@@ -5,10 +5,10 @@
 use anyhow::{Context, Result, ensure};
 use http::{Request, Uri, header};
 use serde_json::{Value, json};
-use trireme_control_plane::{FinishedSpan, SpanQueue, VERSION};
-
-use crate::http::{Connector, body};
-use crate::limits;
+use trireme_base::environment::VERSION;
+use trireme_base::trace::{FinishedSpan, SpanQueue};
+use trireme_cli_runtime::http::{Connector, body};
+use trireme_cli_runtime::limits;
 
 /// Path of traces below a collector's URL.
 const TRACES_PATH: &str = "/v1/traces";
@@ -66,7 +66,7 @@ impl Collector {
 pub(crate) fn start(collector: Collector, per_million: u32, name: String) -> Result<()> {
     let connector = Connector::to_others()?;
     let mut queue = SpanQueue::install(per_million).context("this process exports spans already")?;
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         let mut is_losing = false;
         loop {
             let spans = queue.next_batch(limits::OTLP_BATCH_SPANS).await;

@@ -11,12 +11,12 @@ use nix::sys::signal::{SigSet, Signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tracing_subscriber::EnvFilter;
-use trireme_control_plane::AuditPolicy;
-use trireme_control_plane::settings::Setting;
+use trireme_base::settings::Setting;
+use trireme_cli_runtime::exit::Failure;
+use trireme_policy::audit::AuditPolicy;
 
 use crate::args::{Cli, Command};
 use crate::config_file::flags::{FileFlags, complete};
-use crate::exit::Failure;
 use crate::{habits, logging, notify};
 
 /// Settings that a reload applies.

@@ -4,10 +4,11 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command, CommandFactory};
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::resolve::distance;
+use trireme_cli_runtime::{tell, tell_part};
 
 use crate::args::Cli;
-use crate::exit::{Exit, Failure};
-use crate::resolve::distance;
 use crate::words::Line;
 
 /// Commands of `kubectl`. A script that runs them must find the same exit codes.

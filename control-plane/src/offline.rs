@@ -3,14 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use trireme_store::kv::KeyValue;
-
-use crate::{encryption::key_id_of, registry::Stored};
-
-pub use trireme_store::offline::{
-    ArchiveKind, ArchiveReport, LogFilter, LogRecord, LogSummary, OfflineError, PrefixUse, ServerFiles, StateFiles,
-    StateSummary, check_archive,
-};
+use trireme_kv::KeyValue;
+use trireme_pki::encryption::key_id_of;
+use trireme_registry::Stored;
+use trireme_store::offline::{OfflineError, ServerFiles};
 
 /// Returns the directory of the store's files in a server's data directory. The store's own directory is accepted, too.
 fn store_dir(data_dir: &Path) -> PathBuf {

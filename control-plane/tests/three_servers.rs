@@ -11,10 +11,10 @@ use std::{
 use tempfile::TempDir;
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
+use trireme_base::environment::Environment;
 use trireme_client::{Api, Client, ClientConfig, ClientError, Kubeconfig, Link, token::Token};
-use trireme_control_plane::{
-    ServerConfig, ServerError, Start, encryption::RecoveryKey, environment::Environment, run_server,
-};
+use trireme_control_plane::{ServerConfig, ServerError, Start, run_server};
+use trireme_pki::encryption::RecoveryKey;
 use trireme_proto::{
     api::{
         apps::v1::{Deployment, DeploymentSpec},
@@ -67,12 +67,12 @@ fn start(directory: &Path, name: &str, start: Start) -> Running {
         authentication: Default::default(),
         explain_connection: None,
         switcher: Default::default(),
-        #[cfg(feature = "faults")]
+        #[cfg(any(debug_assertions, feature = "faults"))]
         faults: Default::default(),
     };
     let shutdown = CancellationToken::new();
     Running {
-        server: tokio::spawn(run_server(config, shutdown.clone())),
+        server: trireme_task::spawn(run_server(config, shutdown.clone())),
         shutdown,
     }
 }

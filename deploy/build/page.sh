@@ -11,11 +11,9 @@ SCRIPT_BUDGET_BYTES=100000
 NODE_OLDEST=20.19
 NODE_INSTALLED=22
 
-checkout=$(cd "$(dirname "$0")/../.." && pwd)
-page=$checkout/control-plane/page
-tools=${TRIREME_CACHE_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/trireme}/tools/nodejs-$NODE_INSTALLED
-
-die() { printf 'error: %s\n' "$*" >&2; exit 1; }
+source "$(dirname "$0")/tools.sh"
+page=$CHECKOUT/control-plane/page
+tools=$CACHE/tools/nodejs-$NODE_INSTALLED
 
 has_node() {
     command -v npm >/dev/null && command -v node >/dev/null &&
@@ -23,16 +21,12 @@ has_node() {
 }
 
 need_node() {
-    local conda
     ! has_node || return 0
     PATH=$tools/bin:$PATH
     ! has_node || return 0
-    conda=$(command -v micromamba || command -v mamba || command -v conda) ||
+    conda_install "$tools" "nodejs=$NODE_INSTALLED" ||
         die "the web page needs Node.js $NODE_OLDEST or later, with npm. Install it (Debian 13: apt install nodejs npm), or" \
             "install micromamba, with which this script gets it."
-    echo "installing Node.js $NODE_INSTALLED, once on this machine" >&2
-    rm -rf "$tools"
-    "$conda" create --yes --quiet --prefix "$tools" --override-channels --channel conda-forge "nodejs=$NODE_INSTALLED" >/dev/null
     hash -r
 }
 
@@ -82,7 +76,7 @@ command=${1:-build}
 case "$command" in
     build | check) "$command" ;;
     test | bench)
-        enter "$checkout/tests/page"
+        enter "$CHECKOUT/tests/page"
         npm run --silent check
         npm run --silent "$command" -- "$@"
         ;;

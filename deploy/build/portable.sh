@@ -6,27 +6,20 @@
 # A program needs the glibc that it was linked against. These compilers come from conda-forge, with the headers and libraries of
 # glibc 2.28. libstdc++ is linked statically. libgcc stays a shared library, because the profiler must recognise its code.
 set -euo pipefail
+source "$(dirname "$0")/tools.sh"
 
 GLIBC_VERSION=2.28
-GCC_VERSION=13
+# The prebuilt RocksDB was compiled by the same version.
+GCC_VERSION=14
 
 machine=$(uname -m)
-platform=$([ "$machine" = x86_64 ] && echo linux-64 || echo "linux-$machine")
-cache_root=${TRIREME_CACHE_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/trireme}
-tools="$cache_root/tools/gcc-$GCC_VERSION-glibc-$GLIBC_VERSION"
+tools="$CACHE/tools/gcc-$GCC_VERSION-glibc-$GLIBC_VERSION"
 prefix="$tools/bin/$machine-conda-linux-gnu"
 
 install_compilers() {
-    local conda
-    conda=$(command -v micromamba || command -v mamba || command -v conda) || {
-        echo "error: the compilers for glibc $GLIBC_VERSION need micromamba, mamba or conda; install one of them," \
-            "or build for this distribution only: ./x package --native" >&2
-        exit 1
-    }
-    echo "installing GCC $GCC_VERSION for glibc $GLIBC_VERSION, once on this machine" >&2
-    rm -rf "$tools"
-    "$conda" create --yes --quiet --prefix "$tools" --override-channels --channel conda-forge \
-        "sysroot_$platform=$GLIBC_VERSION" "gxx_impl_$platform=$GCC_VERSION" >/dev/null
+    conda_install "$tools" "gxx_impl_$CONDA_PLATFORM=$GCC_VERSION" "sysroot_$CONDA_PLATFORM=$GLIBC_VERSION" ||
+        die "the compilers for glibc $GLIBC_VERSION need micromamba, mamba or conda; install one of them," \
+            "or build for this distribution only: ./x package --native"
     # These settings would make programs look for libraries in this folder.
     rm -f "$tools"/lib/gcc/*/*/specs
     # The linker takes the first folder that has a library, so `-lstdc++` finds the static one.

@@ -7,9 +7,12 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 TEMPLATES=deploy/new
-LOGIC=control-plane/logic
-KINDS=$LOGIC/src/kinds/mod.rs
-CONTROLLERS=$LOGIC/src/controllers.rs
+KIND_SOURCES=control-plane/kinds/src
+KIND_DATA=control-plane/kinds/testdata
+KINDS=$KIND_SOURCES/lib.rs
+CONTROLLER_SOURCES=control-plane/controllers/src
+CONTROLLERS=$CONTROLLER_SOURCES/lib.rs
+NAMES=control-plane/world/src/controller/selection.rs
 
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 
@@ -75,8 +78,8 @@ new_kind() {
     module=${module:-core}
     file=$(snake_case "$kind")
     type=$(camel_case "$file")
-    data=$LOGIC/tests/kinds/${api_version//\//.}.$kind.json
-    [ ! -e "$LOGIC/src/kinds/$file.rs" ] && [ ! -e "$LOGIC/src/kinds/$file" ] || die "$LOGIC/src/kinds/$file exists"
+    data=$KIND_DATA/${api_version//\//.}.$kind.json
+    [ ! -e "$KIND_SOURCES/$file.rs" ] && [ ! -e "$KIND_SOURCES/$file" ] || die "$KIND_SOURCES/$file exists"
 
     local values=("KIND=$kind" "TYPE=$type" "GROUP=$group" "VERSION=$version" "API_VERSION=$api_version" "MODULE=$module"
         "PLURAL=$(plural "${kind,,}")" "SINGULAR=${kind,,}")
@@ -88,18 +91,18 @@ new_kind() {
     fi
     ! grep -q "^message $kind {" "$proto" || die "$proto has a message $kind already"
     { echo; fill kind.proto "${values[@]}"; } >>"$proto"
-    fill kind.rs.txt "${values[@]}" >"$LOGIC/src/kinds/$file.rs"
+    fill kind.rs.txt "${values[@]}" >"$KIND_SOURCES/$file.rs"
     fill kind.json "${values[@]}" >"$data"
     insert_before "$KINDS" "mod binding;" "mod binding;" "mod $file;"
     list_kind "$module" "    &OpsOf::<api::$module::$version::$type>::new(),"
-    cargo fmt --package trireme-logic
+    cargo fmt --package trireme-kinds
     cat <<EOF
 Made the kind $kind of $api_version. Next:
   1. $proto: add the fields, with the numbers and names of Kubernetes if it has the kind.
-  2. $LOGIC/src/kinds/$file.rs: check the plural name and the scope, and add defaults, validation and columns.
+  2. $KIND_SOURCES/$file.rs: check the plural name and the scope, and add defaults, validation and columns.
      With a status, add "status" to the subresources, import super::spec_and_status, and add the line spec_and_status!();
   3. $data: give an example, and a change that makes it invalid.
-  4. UPDATE_EXPECT=1 cargo test -p trireme-logic kinds   notes the stored form in that file.
+  4. UPDATE_EXPECT=1 cargo test -p trireme-kinds         notes the stored form in that file.
      cargo test -p trireme-proto                         compares names and types with those of Kubernetes, but not the numbers.
 CONTRIBUTING.md explains the steps.
 EOF
@@ -112,20 +115,22 @@ new_controller() {
     type=$(camel_case "$file")
     path=$(sed -n "s/^ *&OpsOf::<api::\(.*::$type\)>::new(),$/\1/p" "$KINDS")
     [ -n "$path" ] || die "there is no kind $kind in $KINDS; make it with: ./x new kind $kind"
-    [ ! -e "$LOGIC/src/controllers/$file.rs" ] || die "$LOGIC/src/controllers/$file.rs exists"
-    data=$(find "$LOGIC/tests/kinds" -name "*.$kind.json" | head -1)
+    [ ! -e "$CONTROLLER_SOURCES/$file.rs" ] || die "$CONTROLLER_SOURCES/$file.rs exists"
+    data=$(find "$KIND_DATA" -name "*.$kind.json" | head -1)
     ! grep -q '"namespace"' "$data" || namespace=default
     fill controller.rs.txt "KIND=$kind" "TYPE=$type" "PATH=${path%::*}" "NAMESPACE=$namespace" "NAME=${kind,,}-controller" \
-        >"$LOGIC/src/controllers/$file.rs"
+        >"$CONTROLLER_SOURCES/$file.rs"
     insert_before "$CONTROLLERS" "mod" "mod disruption;" "mod $file;"
     insert_before "$CONTROLLERS" "pub fn all()" "    ]" "        Box::new($file::${type}Controller),"
-    cargo fmt --package trireme-logic
+    insert_before "$NAMES" "pub const NAMES" "];" "    \"${kind,,}-controller\","
+    cargo fmt --package trireme-controllers
     cat <<EOF
 Made a controller of $kind. Next:
-  1. $LOGIC/src/controllers/$file.rs: give it the name that kube-controller-manager uses, if there is one. Name the keys that a
+  1. $CONTROLLER_SOURCES/$file.rs: give it the name that kube-controller-manager uses, if there is one, also in
+     $NAMES. Name the keys that a
      change concerns, and write reconcile and its tests. flow_schema.rs beside it is a short model.
   2. docs/CONTROLLERS.md: add a row with this name, or say in it what the controller does now.
-  3. cargo test -p trireme-logic controllers
+  3. cargo test -p trireme-controllers
 EOF
 }
 

@@ -1,12 +1,5 @@
 //! Configuration of the agent.
 
-use crate::allocatable::Reserved;
-use crate::limits;
-use crate::network::PodCidr;
-use crate::network::pods::TunnelSettings;
-use crate::paths::Layout;
-use crate::pressure::EvictionThresholds;
-use crate::runtime::process::ShimCommand;
 use crate::shutdown::ShutdownGrace;
 use crate::static_pods::StaticPods;
 use std::collections::BTreeMap;
@@ -14,7 +7,14 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use trireme_client::Switcher;
+use trireme_network::pods::TunnelSettings;
+use trireme_node_base::limits;
+use trireme_node_base::paths::Layout;
+use trireme_pod::allocatable::Reserved;
+use trireme_pod::pressure::EvictionThresholds;
 use trireme_proto::api::core::v1::Taint;
+use trireme_runtime::pod_cidr::PodCidr;
+use trireme_runtime::process::ShimCommand;
 
 /// Runtime that runs the pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl RuntimeChoice {
     /// Returns `Containerd` if the agent runs as root and everything is installed, else `Process`.
     #[must_use]
     pub fn detect() -> Self {
-        let is_installed = crate::runtime::containerd::is_installed();
+        let is_installed = trireme_runtime::containerd::is_installed();
         if nix::unistd::geteuid().is_root() && is_installed {
             Self::Containerd
         } else {
@@ -124,6 +124,17 @@ pub struct AgentConfig {
 }
 
 impl AgentConfig {
+    pub(crate) fn network_config(&self) -> trireme_network::NetworkConfig {
+        trireme_network::NetworkConfig {
+            node_name: self.node_name.clone(),
+            instance: self.instance(),
+            data_dir: self.data_dir.clone(),
+            node_port_ips: self.node_port_ips.clone(),
+            tunnel_port: self.tunnel_port(),
+            has_pod_network: self.runtime != RuntimeChoice::Process,
+        }
+    }
+
     /// Creates a configuration with default values.
     #[must_use]
     pub fn new(node_name: impl Into<String>, data_dir: impl Into<PathBuf>, servers: Vec<String>) -> Self {
@@ -170,7 +181,7 @@ impl AgentConfig {
     /// interfaces are derived. Nodes of two clusters may have one name, but never one data directory.
     pub(crate) fn instance(&self) -> String {
         let directory = std::path::absolute(&self.data_dir).unwrap_or_else(|_| self.data_dir.clone());
-        let digest = crate::network::hash(&directory.display().to_string());
+        let digest = trireme_node_base::digest::hash(&directory.display().to_string());
         format!("{}-{}", self.node_name, hex::encode(&digest[..4]))
     }
 

@@ -1,15 +1,15 @@
 //! Documents that a kubelet serves, such as `/healthz`. Clients read them at `nodes/NAME/proxy`, over the agent's own connection.
 
-use crate::limits;
-use crate::runtime::{StreamEnds, StreamRun, carry};
 use crate::session::Health;
-use crate::usage::monitor::Monitor;
 use futures::FutureExt as _;
 use serde_json::{Value, json};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
+use trireme_node_base::limits;
 use trireme_proto::api::core::v1::Node;
+use trireme_runtime::{StreamEnds, StreamRun, carry};
+use trireme_stats::monitor::Monitor;
 
 /// Largest head of a request, in bytes.
 const HEAD_MAX_BYTES: usize = 64 * 1024;
@@ -135,14 +135,14 @@ async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin, documents: &Doc
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::fake::FakeRuntime;
-    use crate::usage::Measurement;
-    use crate::usage::measurer::Measurer;
-    use crate::usage::operations::OperationCounts;
     use std::sync::Arc;
     use tokio::sync::mpsc;
+    use trireme_node_base::metrics::OperationCounts;
     use trireme_proto::v1::stream_frame::Frame;
     use trireme_proto::v1::{StreamChannel, StreamData};
+    use trireme_runtime::fake::FakeRuntime;
+    use trireme_stats::Measurement;
+    use trireme_stats::measurer::Measurer;
 
     fn documents(ready: bool) -> Documents {
         let health = Health {
@@ -154,7 +154,8 @@ mod tests {
             runtime: Arc::new(FakeRuntime::default()),
             measurements: watch::channel(Measurement::default()).1,
             files: watch::channel(Arc::default()).1,
-            drivers: crate::plugins::Plugins::open(&crate::paths::Layout::new("/absent".into())).volumes,
+            drivers: trireme_volume::plugins::Plugins::open(&trireme_node_base::paths::Layout::new("/absent".into()))
+                .volumes,
             nodefs: "/".into(),
             claims: Measurer::default(),
             disks: Measurer::default(),

@@ -1,11 +1,11 @@
 //! Runs one lifecycle hook of a container: a command, an HTTP request, or a sleep.
 
-use crate::limits;
 use crate::prober::{http, judge_command};
-use crate::runtime::Runtime;
 use std::net::IpAddr;
 use std::time::Duration;
+use trireme_node_base::limits;
 use trireme_proto::api::core::v1::{Container, LifecycleHandler};
+use trireme_runtime::Runtime;
 
 /// Runs the hook for at most `patience`. `address` is the pod's.
 pub(crate) async fn run(

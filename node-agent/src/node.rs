@@ -1,27 +1,27 @@
 //! Describes this machine as a Node object, for the first message of a session.
 
-use crate::allocatable::{allocatable, unreserved};
 use crate::config::{AgentConfig, RuntimeChoice};
-use crate::convert::{bytes, count, cpu_millis};
-use crate::huge_pages::{self, HugePages};
-use crate::limits;
-use crate::network::PortScanner;
-use crate::network::plan::Protocol;
-use crate::network::state::SharedNetwork;
-use crate::pod::resources::{Amounts, MILLI_PER_UNIT};
-use crate::pressure::node_conditions;
-use crate::runtime::{HandlerFeatures, RuntimeFeatures, RuntimeVersion};
-use crate::time::wall_now;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use tokio::sync::watch;
+use trireme_network::PortScanner;
+use trireme_network::plan::Protocol;
+use trireme_network::state::SharedNetwork;
+use trireme_node_base::convert::{bytes, count, cpu_millis};
+use trireme_node_base::huge_pages::HugePages;
+use trireme_node_base::resources::{Amounts, MILLI_PER_UNIT};
+use trireme_node_base::time::wall_now;
+use trireme_node_base::{huge_pages, limits};
+use trireme_pod::allocatable::{allocatable, unreserved};
+use trireme_pod::pressure::node_conditions;
 use trireme_proto::api::core::v1::{
     Node, NodeAddress, NodeFeatures, NodeRuntimeHandler, NodeRuntimeHandlerFeatures, NodeSpec, NodeStatus,
     NodeSystemInfo,
 };
 use trireme_proto::api::meta::v1::{ObjectMeta, Quantity};
+use trireme_runtime::{HandlerFeatures, RuntimeFeatures, RuntimeVersion};
 
 const BYTES_PER_KIBIBYTE: i64 = 1024;
 /// Annotation with the id of the data directory. It lets the servers detect a copied directory.
@@ -208,7 +208,7 @@ pub(crate) async fn keep_ports_listed(
             }
             (found, moved)
         };
-        let Ok((found, after)) = tokio::task::spawn_blocking(scan).await else {
+        let Ok((found, after)) = trireme_task::spawn_blocking(scan).await else {
             continue;
         };
         scanner = after;
@@ -399,7 +399,7 @@ mod tests {
         let (node, mut reported) = watch::channel(Node::default());
         let directory = tempfile::tempdir().unwrap();
         let (scanner, network) = (PortScanner::load(directory.path()), SharedNetwork::default());
-        let _task = tokio::spawn(keep_ports_listed(scanner, network, Vec::new(), Some(8472), node));
+        let _task = trireme_task::spawn(keep_ports_listed(scanner, network, Vec::new(), Some(8472), node));
         reported.changed().await.unwrap();
         let annotations = reported.borrow().metadata.clone().unwrap().annotations;
         assert_eq!(annotations[HOST_UDP_PORTS_ANNOTATION], "8472");

@@ -4,40 +4,41 @@ mod containers;
 mod images;
 mod permits;
 mod resizing;
+pub(crate) mod service_env;
 mod variables;
 
-pub(crate) use containers::{IMAGE_INSPECT_ERROR, Target, Targets, UNEXPECTED_ADMISSION_ERROR, VOLUME_NOT_MOUNTED};
-pub(crate) use images::{Pulls, import_images};
-pub(crate) use permits::{Permits, ProbeQueue};
-
-use crate::cgroups::PodGroups;
-use crate::events::PodEvent;
-use crate::journal::{JournalStore, PodJournal};
-use crate::limits;
-use crate::logs::remove_log;
-use crate::network::local::SharedLocalPods;
-use crate::network::pod_filter::PolicyBarrier;
-use crate::network::state::SharedNetwork;
-use crate::paths::{Layout, blocking};
-use crate::plugins::Plugins;
-use crate::plugins::csi::MountOrder;
-use crate::pod::resources::is_static;
-use crate::pod::spec::spec_of;
-use crate::pod::{NodeFacts, Operation, References, dns, hosts};
-use crate::runtime::{PodIdentity, Runtime, RuntimeError, SandboxConfig};
-use crate::session::event_recorder::EventRecorder;
-use crate::usage::operations::OperationCounts;
-use crate::volume::nfs::NfsMount;
-use crate::volume::sub_path::SubPathWatch;
-use crate::volume::tokens::{PodTokens, Tokens};
-use crate::volume::{self, kubelet_view};
-use permits::Permit;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+pub(crate) use containers::{IMAGE_INSPECT_ERROR, Target, Targets, UNEXPECTED_ADMISSION_ERROR, VOLUME_NOT_MOUNTED};
+pub(crate) use images::{Pulls, import_images};
+use permits::Permit;
+pub(crate) use permits::{Permits, ProbeQueue};
 use tokio::time::Instant;
 use tracing::Instrument;
+use trireme_network::local::SharedLocalPods;
+use trireme_network::pod_filter::PolicyBarrier;
+use trireme_network::state::SharedNetwork;
+use trireme_node_base::cgroups::PodGroups;
+use trireme_node_base::events::PodEvent;
+use trireme_node_base::limits;
+use trireme_node_base::logs::remove_log;
+use trireme_node_base::metrics::OperationCounts;
+use trireme_node_base::paths::{Layout, blocking};
+use trireme_node_base::pod_spec::{PodIdentity, spec_of};
+use trireme_node_base::resources::is_static;
+use trireme_node_client::event_recorder::EventRecorder;
+use trireme_pod::journal::{JournalStore, PodJournal};
+use trireme_pod::volumes::nfs::NfsMount;
+use trireme_pod::{NodeFacts, Operation, References, dns, hosts};
 use trireme_proto::api::core::v1::Pod;
+use trireme_runtime::{Runtime, RuntimeError, SandboxConfig};
+use trireme_volume::kubelet_view;
+use trireme_volume::plugins::Plugins;
+use trireme_volume::plugins::csi::MountOrder;
+use trireme_volume::sub_path::SubPathWatch;
+use trireme_volume::tokens::{PodTokens, Tokens};
 
 /// Log target of the operations on pods.
 const LOG_TARGET: &str = "trireme::node";
@@ -79,7 +80,7 @@ pub(crate) struct Order {
     pub(crate) references: tokio::sync::watch::Receiver<Arc<References>>,
     pub(crate) pod_addresses: Vec<IpAddr>,
     /// Resources that running containers still have during a resize.
-    pub(crate) outdated: crate::pod::resize::Grants,
+    pub(crate) outdated: trireme_pod::resize::Grants,
     /// Containers that may have to be stopped.
     pub(crate) targets: Targets,
     /// Ids of the containers and sandboxes that the runtime lists as ended.
@@ -151,7 +152,7 @@ pub(crate) struct OrderFailure {
 }
 
 fn failure(reason: &'static str, message: String) -> OrderFailure {
-    let message = crate::shortened(message);
+    let message = trireme_node_base::message::shortened(message);
     OrderFailure { reason, message }
 }
 
@@ -221,7 +222,7 @@ impl OperationContext {
     async fn save(&self, journal: Option<PodJournal>, turn: SaveTurn) -> Result<(), OrderFailure> {
         let Some(journal) = journal else { return Ok(()) };
         let store = self.journals.clone();
-        let saved = tokio::task::spawn_blocking(move || turn.save(&store, &journal)).await;
+        let saved = trireme_task::spawn_blocking(move || turn.save(&store, &journal)).await;
         saved
             .map_err(|error| failure("JournalError", error.to_string()))?
             .map_err(|error| failure("JournalError", format!("cannot save the pod's journal: {error}")))
@@ -379,7 +380,7 @@ impl OperationContext {
         let layout = self.layout.clone();
         let released = blocking(move || {
             let volumes = pod.as_deref().map_or(&[][..], |pod| &spec_of(pod).volumes);
-            volume::release(&layout, &uid, volumes)
+            trireme_volume::release(&layout, &uid, volumes)
         });
         released
             .await
@@ -398,12 +399,12 @@ impl OperationContext {
             let removed = groups.remove(&pod.uid).await;
             removed.map_err(|error| failed("cannot remove the pod's control group", error))?;
         }
-        for place in volume::image::mounted(&self.layout, &pod.uid) {
+        for place in trireme_volume::image::mounted(&self.layout, &pod.uid) {
             let released = self.runtime.release_image(&place).await;
             released.map_err(of_runtime("RemoveDataError"))?;
         }
         let layout = self.layout.clone();
-        let removed = blocking(move || volume::remove(&layout, &pod)).await;
+        let removed = blocking(move || trireme_volume::remove(&layout, &pod)).await;
         removed.map_err(|error| failed("cannot remove the pod's files", error))
     }
 
@@ -455,7 +456,7 @@ impl OperationContext {
     async fn mount_volumes(&self, order: &Order, permit: Permit) -> Result<(), OrderFailure> {
         drop(permit);
         let Some(pod) = &order.pod else { return Ok(()) };
-        let used = volume::used_volumes(spec_of(pod));
+        let used = trireme_pod::volumes::used_volumes(spec_of(pod));
         for volume in &spec_of(pod).volumes {
             let export = NfsMount::of(&order.references(), &self.layout, &order.identity, volume);
             if let Some(export) = export.filter(|_| used.contains(volume.name.as_str())) {
@@ -510,15 +511,16 @@ impl OperationContext {
             .for_operation(&order.identity.namespace, Some(&Operation::PrepareVolumes))
             .await;
         self.mount_images(&order).await?;
-        let prepared = tokio::task::spawn_blocking(move || {
+        let prepared = trireme_task::spawn_blocking(move || {
             let Some(pod) = &order.pod else { return Ok(()) };
-            let sources = volume::Sources {
+            let sources = trireme_volume::Sources {
                 pod,
                 references: &|| order.references(),
                 node: &node,
                 pod_addresses: &order.pod_addresses,
             };
-            volume::prepare(&sources, &tokens, &layout, &order.identity.uid).map_err(|error| crate::error_chain(&error))
+            trireme_volume::prepare(&sources, &tokens, &layout, &order.identity.uid)
+                .map_err(|error| trireme_node_base::message::error_chain(&error))
         });
         prepared
             .await
@@ -533,5 +535,5 @@ pub(crate) fn retry_delay(operation: Option<&Operation>, failures: u32) -> Durat
         Some(Operation::EnsureImage { .. }) => (limits::IMAGE_BACKOFF_BASE, limits::IMAGE_BACKOFF_MAX),
         _ => (limits::OPERATION_BACKOFF_BASE, limits::OPERATION_BACKOFF_MAX),
     };
-    crate::pod::restart::exponential(base, failures.saturating_sub(1), max)
+    trireme_pod::restart::exponential(base, failures.saturating_sub(1), max)
 }

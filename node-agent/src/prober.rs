@@ -8,16 +8,17 @@ mod response;
 pub(crate) mod tls;
 mod url;
 
-use crate::limits;
-use crate::pod::env::{Budget, ConfigProblem, expand_all};
-use crate::pod::probe::timeout;
-use crate::runtime::{ExecOutcome, Runtime, RuntimeError};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
+
 use tokio::net::TcpStream;
+use trireme_node_base::limits;
+use trireme_pod::env::{Budget, ConfigProblem, expand_all};
+use trireme_pod::probe::timeout;
 use trireme_proto::api::core::v1::{Container, Probe};
 use trireme_proto::api::meta::v1::IntOrString;
+use trireme_runtime::{ExecOutcome, Runtime, RuntimeError};
 
 /// Maximum size of a command's output in an event, in bytes.
 const OUTPUT_MAX_BYTES: usize = 1024;

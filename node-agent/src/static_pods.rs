@@ -3,13 +3,13 @@
 //! In the cluster, each is shown by a mirror pod, as the kubelet does it. Deleting the mirror pod does not end the static pod. All of
 //! this file except [`StaticPods::read`] is pure.
 
-use crate::limits;
 use prost::Message as _;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
+use trireme_node_base::limits;
 use trireme_proto::api::core::v1::{Pod, Toleration};
 
 /// Annotation of a mirror pod with the hash of its static pod.
@@ -163,7 +163,7 @@ fn has_extension(file: &Path) -> bool {
 /// Makes the pod of a manifest one of this node. Its uid follows from its content, so that a changed manifest is another pod.
 fn as_static(mut pod: Pod, node: &str, path: &Path, seen: &str) -> (String, Pod) {
     let content = hex::encode(pod.encode_to_vec());
-    let digest = crate::network::hash(&format!("{node}\n{}\n{content}", path.display()));
+    let digest = trireme_node_base::digest::hash(&format!("{node}\n{}\n{content}", path.display()));
     let uid = hex::encode(&digest[..16]);
     let meta = pod.metadata.get_or_insert_default();
     meta.uid.clone_from(&uid);
@@ -361,8 +361,10 @@ mod tests {
         let mut pod = Pod::default();
         let annotations = &mut pod.metadata.get_or_insert_default().annotations;
         annotations.insert(SOURCE.to_owned(), "file".to_owned());
-        assert!(crate::pod::resources::is_critical(&pod));
-        assert!(!crate::pod::resources::is_critical(&of_cluster(&Arc::new(pod.clone()))));
+        assert!(trireme_node_base::resources::is_critical(&pod));
+        assert!(!trireme_node_base::resources::is_critical(&of_cluster(&Arc::new(
+            pod.clone()
+        ))));
     }
 
     #[test]

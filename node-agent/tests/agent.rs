@@ -7,16 +7,18 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use trireme_node_agent::image::pack::HELLO_IMAGE;
-use trireme_node_agent::runtime::containerd::{ContainerdConfig, is_installed};
-use trireme_node_agent::{AgentConfig, AgentError, RuntimeChoice, ShimCommand, teardown};
+use trireme_image::pack::HELLO_IMAGE;
+use trireme_node_agent::{AgentConfig, AgentError, RuntimeChoice, teardown};
 use trireme_proto::api::core::v1::{
     Container, ContainerStatus, HostPathVolumeSource, HttpGetAction, ObjectReference, PersistentVolume,
     PersistentVolumeClaimVolumeSource, PersistentVolumeSource, PersistentVolumeSpec, Pod, PodSpec, PodStatus, Probe,
     ProbeHandler, Volume, VolumeMount, VolumeSource,
 };
 use trireme_proto::api::meta::v1::ObjectMeta;
-use trireme_proto::v1::{self, AssignedKind, stream_frame::Frame};
+use trireme_proto::v1::stream_frame::Frame;
+use trireme_proto::v1::{self, AssignedKind};
+use trireme_runtime::containerd::{ContainerdConfig, is_installed};
+use trireme_runtime::process::ShimCommand;
 
 /// Port on which the hello image serves.
 const HELLO_PORT: i32 = 8080;
@@ -30,7 +32,7 @@ pub(crate) struct Agent {
 impl Agent {
     pub(crate) fn start(config: &AgentConfig) -> Self {
         let shutdown = CancellationToken::new();
-        let task = tokio::spawn(trireme_node_agent::run(config.clone(), shutdown.clone()));
+        let task = trireme_task::spawn(trireme_node_agent::run(config.clone(), shutdown.clone()));
         Self { shutdown, task }
     }
 
@@ -203,7 +205,7 @@ async fn journey(runtime: RuntimeChoice) {
     let server = cluster.serve().await;
     let config = config(directory.path(), &cluster, runtime);
     let agent = Agent::start(&config);
-    let outcome = tokio::spawn(journey_steps(cluster.clone(), config.clone(), agent, server)).await;
+    let outcome = trireme_task::spawn(journey_steps(cluster.clone(), config.clone(), agent, server)).await;
     eventually("everything is taken down", || async { teardown(&config).await.ok() }).await;
     outcome.unwrap();
 }
@@ -352,16 +354,7 @@ async fn a_pods_journey_in_containerd() {
 }
 
 pub(crate) fn containerd_is_available() -> bool {
-    if is_installed() && nix::unistd::geteuid().is_root() {
-        return true;
-    }
-    let is_required = std::env::var_os("TRIREME_REQUIRE_CONTAINERD").is_some_and(|value| value == "1");
-    assert!(
-        !is_required,
-        "containerd cannot be tested: it is not installed, or this is not root"
-    );
-    eprintln!("NOT TESTED: containerd is not installed, or this is not root");
-    false
+    trireme_require::root() && trireme_require::has(is_installed(), "containerd and runc")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -560,7 +553,7 @@ async fn a_broken_sandbox_takes_neither_the_node_down_nor_keeps_it_up() {
     let server = cluster.serve().await;
     let config = config(directory.path(), &cluster, RuntimeChoice::Containerd);
     let agent = Agent::start(&config);
-    let steps = tokio::spawn(broken_sandbox_steps(cluster.clone(), config.clone(), agent));
+    let steps = trireme_task::spawn(broken_sandbox_steps(cluster.clone(), config.clone(), agent));
     let outcome = steps.await;
     teardown(&config).await.unwrap();
     let run_directory = ContainerdConfig::default_run_directory(&config.data_dir);
@@ -666,7 +659,7 @@ async fn only_stateful_pods_wait_after_a_restore() {
         reported(&cluster, "uid-member", is_ready).await;
         agent.stop().await;
     };
-    let outcome = tokio::spawn(steps).await;
+    let outcome = trireme_task::spawn(steps).await;
     eventually("everything is taken down", || async { teardown(&config).await.ok() }).await;
     outcome.unwrap();
 }

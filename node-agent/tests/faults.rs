@@ -10,12 +10,14 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::BTreeSet;
 use std::path::Path;
-use trireme_node_agent::network::pods::{NodeNetwork, PluginDirectories, PodNetwork};
-use trireme_node_agent::runtime::Runtime as _;
-use trireme_node_agent::runtime::containerd::{Containerd, ContainerdConfig};
-use trireme_node_agent::{AgentConfig, RuntimeChoice, mounts_below, teardown};
+use trireme_network::pods::{NodeNetwork, PodNetwork};
+use trireme_node_agent::{AgentConfig, RuntimeChoice, teardown};
+use trireme_node_base::mounts::below as mounts_below;
 use trireme_proto::api::core::v1::{Container, ExecAction, Pod, Probe, ProbeHandler};
 use trireme_proto::v1::AssignedKind;
+use trireme_runtime::Runtime as _;
+use trireme_runtime::cni::PluginDirectories;
+use trireme_runtime::containerd::{Containerd, ContainerdConfig};
 
 /// Returns the processes in the pod's control group.
 pub(crate) fn processes_of(uid: &str) -> BTreeSet<i32> {
@@ -115,8 +117,7 @@ fn bind(directory: &Path, place: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_of_the_host_that_cannot_be_unmounted_keeps_its_files() {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("NOT TESTED: mounting needs root");
+    if !trireme_require::root() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -373,7 +374,7 @@ async fn a_network_plugin_can_come_with_a_pod() {
     let cluster = TestCluster::new().await;
     let server = cluster.serve().await;
     let config = config(directory.path(), &cluster, RuntimeChoice::Cri { socket });
-    let steps = tokio::spawn({
+    let steps = trireme_task::spawn({
         let (cluster, config, directory) = (cluster.clone(), config.clone(), directory.path().to_owned());
         async move {
             let agent = Agent::start(&config);

@@ -9,8 +9,9 @@ use nix::unistd::Pid;
 use std::collections::BTreeSet;
 use std::fmt::from_fn;
 use std::process::Stdio;
-use trireme_node_agent::runtime::containerd::ContainerdConfig;
-use trireme_node_agent::{AgentConfig, mounts_below};
+use trireme_node_agent::AgentConfig;
+use trireme_node_base::mounts::below as mounts_below;
+use trireme_runtime::containerd::ContainerdConfig;
 
 /// Program that is killed.
 #[derive(Clone, Copy, Debug, PartialEq)]

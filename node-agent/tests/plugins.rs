@@ -7,7 +7,8 @@ use prost::Message;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tonic::Request;
-use trireme_node_agent::{AgentConfig, mounts_below};
+use trireme_node_agent::AgentConfig;
+use trireme_node_base::mounts::below as mounts_below;
 use trireme_proto::api::core::v1::{Container, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, PodStatus};
 use trireme_proto::api::storage::v1::{CsiDriver, VolumeAttachment};
 use trireme_proto::json::{JsonMessage, decode_value};
@@ -40,8 +41,10 @@ fn start_driver(config: &AgentConfig, tasks: &mut JoinSet<()>) -> StorageDriver 
         endpoint: endpoint.clone(),
     };
     let served = driver.clone();
-    tasks.spawn(async move { served.run(&endpoint).await.unwrap() });
-    tasks.spawn(async move { registrar.run(&kubelet.join("plugins_registry")).await.unwrap() });
+    tasks.spawn(trireme_task::boxed(async move { served.run(&endpoint).await.unwrap() }));
+    tasks.spawn(trireme_task::boxed(async move {
+        registrar.run(&kubelet.join("plugins_registry")).await.unwrap();
+    }));
     driver
 }
 
@@ -266,7 +269,9 @@ async fn a_device_plugin_gives_each_container_its_own() {
         let plugin = FakeDevices::new(GPU, &["gpu-0", "gpu-1"]);
         let directory = config.data_dir.join("kubelet/device-plugins");
         let served = plugin.clone();
-        tasks.spawn(async move { served.run(&directory).await.unwrap() });
+        tasks.spawn(trireme_task::boxed(
+            async move { served.run(&directory).await.unwrap() },
+        ));
         let agent = Agent::start(&config);
         await_devices(&cluster, "2/2").await;
         cluster.put_pod(&with_device(pod("one", "Always", &[])));

@@ -8,28 +8,14 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, TcpStream, UdpSocket};
 use std::path::Path;
 use tokio::time::Instant;
-use trireme_node_agent::network::pods::{NodeNetwork, PodNetwork};
-use trireme_node_agent::network::state::SharedNetwork;
+use trireme_network::pods::{NodeNetwork, PodNetwork};
+use trireme_network::state::SharedNetwork;
 use trireme_proto::v1;
 use trireme_proto::v1::network_entry::Value as Item;
 
-/// True if this machine can make network namespaces. Fails if it must and cannot.
-fn is_root() -> bool {
-    let is_root = nix::unistd::geteuid().is_root();
-    let is_required = std::env::var_os("TRIREME_REQUIRE_CONTAINERD").is_some_and(|value| value == "1");
-    assert!(
-        is_root || !is_required,
-        "the pod network cannot be tested: it needs root"
-    );
-    if !is_root {
-        eprintln!("NOT TESTED: the pod network needs root");
-    }
-    is_root
-}
-
 #[test]
 fn pods_of_one_node_reach_each_other() {
-    if !is_root() {
+    if !trireme_require::root() {
         return;
     }
     let host = Host::new(&["10.1.2.0/24", "fd00:1:2::/64"]);
@@ -54,7 +40,7 @@ fn pods_of_one_node_reach_each_other() {
 
 #[test]
 fn a_pod_cannot_fill_the_table_of_neighbours() {
-    if !is_root() {
+    if !trireme_require::root() {
         return;
     }
     let (host, pod) = (Host::new(&["10.1.2.0/24"]), Pod::new("one"));
@@ -93,7 +79,7 @@ fn a_pod_cannot_fill_the_table_of_neighbours() {
 
 #[test]
 fn verbs_follow_the_specification() {
-    if !is_root() {
+    if !trireme_require::root() {
         return;
     }
     let host = Host::new(&[]);
@@ -143,7 +129,7 @@ fn verbs_follow_the_specification() {
 
 #[test]
 fn pods_that_start_together_get_different_addresses() {
-    if !is_root() {
+    if !trireme_require::root() {
         return;
     }
     let host = Host::new(&["10.1.2.0/28"]);
@@ -158,7 +144,7 @@ fn pods_that_start_together_get_different_addresses() {
 /// The plugin is killed at many points of its work. When the sandboxes are gone, so is everything that it made.
 #[test]
 fn no_address_leaks_when_the_plugin_is_killed() {
-    if !is_root() {
+    if !trireme_require::root() {
         return;
     }
     let host = Host::new(&["10.1.2.0/30"]);
@@ -240,7 +226,7 @@ fn plug(host: &Namespace, router: &Namespace, (name, address): (&str, &str), mtu
 /// Two nodes on one link, and a third one behind a router.
 #[test]
 fn pods_of_different_nodes_reach_each_other() {
-    if !is_root() {
+    if !trireme_require::root() {
         return;
     }
     let names = ["near", "next", "far"];
@@ -386,7 +372,7 @@ fn lost_routes_come_back(host: &Namespace) {
 /// A restore can give a node another range while pods start with addresses of the former one.
 #[test]
 fn a_sandbox_with_an_address_of_a_former_range_is_found() {
-    if !is_root() {
+    if !trireme_require::root() {
         return;
     }
     let (host, router) = (Host::new(&["10.1.2.0/24"]), Namespace::new());
@@ -409,7 +395,7 @@ fn a_sandbox_with_an_address_of_a_former_range_is_found() {
 /// A range that holds the host's own address must not be used.
 #[test]
 fn a_range_of_the_hosts_own_network_is_refused() {
-    if !is_root() {
+    if !trireme_require::root() {
         return;
     }
     let (host, router) = (Host::new(&[]), Namespace::new());

@@ -77,7 +77,7 @@ pub(crate) async fn on_containerd<F: Future<Output = ()> + Send + 'static>(
     let cluster = TestCluster::new().await;
     let _server = cluster.serve().await;
     let config = config(directory.path(), &cluster, RuntimeChoice::Containerd);
-    let outcome = tokio::spawn(steps(cluster, config.clone())).await;
+    let outcome = trireme_task::spawn(steps(cluster, config.clone())).await;
     eventually("everything is taken down", || async { teardown(&config).await.ok() }).await;
     outcome.unwrap();
 }
@@ -440,8 +440,7 @@ fn node_condition(cluster: &TestCluster, kind: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_ends_the_pod_that_uses_most() {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("NOT TESTED: mounting a small file system needs root");
+    if !trireme_require::root() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();

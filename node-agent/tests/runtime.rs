@@ -6,15 +6,16 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use trireme_node_agent::ShimCommand;
-use trireme_node_agent::image::build::{Build, BuildRequest};
-use trireme_node_agent::image::pack::HELLO_IMAGE;
-use trireme_node_agent::network::PodCidr;
-use trireme_node_agent::network::pods::{NodeNetwork, PluginDirectories, PodNetwork};
-use trireme_node_agent::runtime::containerd::{Containerd, ContainerdConfig, is_installed};
-use trireme_node_agent::runtime::fake::FakeRuntime;
-use trireme_node_agent::runtime::process::ProcessRuntime;
-use trireme_node_agent::runtime::{ContainerConfig, ContainerState, PodIdentity, Runtime, SandboxConfig};
+use trireme_image::build::{Build, BuildRequest};
+use trireme_image::pack::HELLO_IMAGE;
+use trireme_network::pods::{NodeNetwork, PodNetwork};
+use trireme_node_base::pod_spec::PodIdentity;
+use trireme_runtime::cni::PluginDirectories;
+use trireme_runtime::containerd::{Containerd, ContainerdConfig, is_installed};
+use trireme_runtime::fake::FakeRuntime;
+use trireme_runtime::pod_cidr::PodCidr;
+use trireme_runtime::process::{ProcessRuntime, ShimCommand};
+use trireme_runtime::{ContainerConfig, ContainerState, Runtime, SandboxConfig};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fake_runtime() {
@@ -56,17 +57,7 @@ async fn process_runtime() {
 
 /// True if a containerd of its own can run here. Fails if it must and cannot.
 fn containerd_is_available() -> bool {
-    let reason = if !nix::unistd::geteuid().is_root() {
-        "it needs root"
-    } else if !is_installed() {
-        "containerd or runc is not installed"
-    } else {
-        return true;
-    };
-    let is_required = std::env::var_os("TRIREME_REQUIRE_CONTAINERD").is_some_and(|value| value == "1");
-    assert!(!is_required, "the containerd runtime cannot be tested: {reason}");
-    eprintln!("NOT TESTED: the containerd runtime: {reason}");
-    false
+    trireme_require::root() && trireme_require::has(is_installed(), "containerd and runc")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,7 +85,7 @@ async fn containerd_runtime() {
     let node = config.node.clone();
     let containerd = Containerd::start(config.clone()).await.unwrap();
     // Whatever the suite finds, the processes and the network are taken down.
-    let outcome = tokio::spawn(check_containerd(config, directory.path().to_owned())).await;
+    let outcome = trireme_task::spawn(check_containerd(config, directory.path().to_owned())).await;
     for sandbox in containerd.runtime().inventory().await.unwrap().sandboxes {
         containerd.runtime().remove_sandbox(&sandbox.id).await.unwrap();
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tokio_stream::wrappers::TcpListenerStream;
-use trireme_store::kv::{Kv, Op, Txn};
+use trireme_kv::{Kv, Op, Txn};
 use trireme_store::{MemberNode, PlainConnector, Store, StoreConfig};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -99,7 +99,7 @@ async fn run(
     for writer in 0..writers {
         let store = stores[entry[writer % entry.len()]].clone();
         let name = name.to_owned();
-        tasks.push(tokio::spawn(async move {
+        tasks.push(trireme_task::spawn(async move {
             let mut latencies = Vec::new();
             for number in (writer..writes).step_by(writers) {
                 let put = Op::put(format!("/bench/{name}/{number}"), vec![b'v'; value_bytes]);
@@ -116,7 +116,7 @@ async fn run(
                     .await?;
                 latencies.push(begin.elapsed());
             }
-            Ok::<_, trireme_store::kv::KvError>(latencies)
+            Ok::<_, trireme_kv::KvError>(latencies)
         }));
     }
     let mut latencies = Vec::new();

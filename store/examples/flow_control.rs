@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use tokio::time::Instant;
-use trireme_store::flow_control::{Flow, FlowControl, FlowControlLimits, PriorityLevel, Requester};
+use trireme_kv::flow_control::{Flow, FlowControl, FlowControlLimits, PriorityLevel, Requester};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -3,7 +3,7 @@
 use std::fs::{File, TryLockError};
 use std::sync::mpsc;
 
-use crate::limits;
+use trireme_kv::limits;
 
 /// Locks a file until it is closed. Blocks for up to [`limits::LOG_LOCK_WAIT`], because a killed process keeps its lock
 /// until its pending disk operations are done.

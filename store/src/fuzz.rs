@@ -8,12 +8,10 @@ use std::io::{Read, Seek, Write};
 use sha2::{Digest, Sha256};
 
 use crate::backup::{BackupFile, BackupHeader, fuzz};
-
 pub use crate::raft::fuzz::{
     log_frame, log_frame_seeds, log_record, log_record_seeds, log_recovery, log_recovery_seeds, peer_message,
     peer_message_seeds, stored_membership, stored_membership_seeds,
 };
-pub use crate::server::etcd::fuzz::{etcd_request, etcd_request_seeds};
 
 /// Length of the checksum at the end of a backup in bytes.
 const DIGEST_BYTES: usize = 32;

@@ -4,15 +4,14 @@
 //! (I1, I2). Its process keeps running and reports the reason. A mark file preserves the quarantine across restarts.
 //! Replace the server; do not repair it.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use trireme_engine::faults;
+use trireme_engine::faults::Failpoint;
 use trireme_proto::files;
-
-use crate::faults::{self, Failpoint};
 
 const FILE: &str = "QUARANTINED.json";
 const FILE_NEW: &str = "QUARANTINED.json.new";

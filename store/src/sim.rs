@@ -5,42 +5,20 @@
 //!
 //! All servers of a simulation run on one thread. Blocking work runs inline. Everything else is the production code.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
-use rand::rngs::SmallRng;
-use rand::{RngExt, SeedableRng};
+use trireme_engine::engine::SimulatedStorage;
+use trireme_kv::{KvError, Op, Txn};
 use trireme_mvcc::command::Command;
 
-use crate::engine::SimulatedStorage;
-use crate::kv::{KvError, Op, Txn};
 use crate::raft::{LogStore, Node, OpenError, PeerConnector, SimDisk, StoreConfig, Unsynced, on};
 use crate::{LogOpenError, Store};
 
 /// Length of a log segment in bytes: small, so that a log has several.
 const LOG_FILE_BYTES: usize = 1 << 20;
-
-thread_local! {
-    static CHANCE: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
-}
-
-/// Makes this thread simulate. Random choices of consensus follow from `seed`.
-pub fn simulate_on_this_thread(seed: u64) {
-    CHANCE.with_borrow_mut(|chance| *chance = Some(SmallRng::seed_from_u64(seed)));
-}
-
-/// Returns true if this thread simulates.
-pub(crate) fn is_simulated() -> bool {
-    CHANCE.with_borrow(Option::is_some)
-}
-
-/// Random number generator of the simulation, if this thread simulates.
-pub(crate) fn chance() -> Option<SmallRng> {
-    CHANCE.with_borrow_mut(|chance| chance.as_mut().map(|chance| SmallRng::seed_from_u64(chance.random())))
-}
 
 /// Returns the duration of a disk sync.
 pub type SyncTime = Arc<dyn Fn() -> Duration + Send + Sync>;

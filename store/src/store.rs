@@ -9,6 +9,15 @@ use async_trait::async_trait;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
 use tonic::service::Routes;
+use trireme_engine::engine::sliced::encode_nothing;
+use trireme_engine::engine::{EngineError, StateUsage};
+use trireme_kv::flow_control::{FlowControl, FlowControlUsage, PriorityLevel, Requester, seat_per_item};
+use trireme_kv::metrics::Page;
+use trireme_kv::space::{DiskSpace, FullDiskGuard};
+use trireme_kv::{
+    Consistency, Freshness, HashKv, KeyRange, Kv, KvError, Leadership, LeaseGranted, LeaseStatus, Leases, RangeRequest,
+    RangeResponse, Revision, TopicFilter, Txn, TxnResponse, WatchRequest, Watcher, limits,
+};
 use trireme_mvcc::alarm::{Alarm, AlarmKind};
 use trireme_mvcc::command::Command;
 use trireme_mvcc::hash::StateHash;
@@ -16,22 +25,12 @@ use trireme_mvcc::outcome::Outcome;
 use trireme_proto::release;
 
 use crate::backup::{self, Backup, BackupHeader, BackupMember, CommittedEntry};
-use crate::engine::sliced::encode_nothing;
-use crate::engine::{EngineError, StateUsage};
-use crate::flow_control::{FlowControl, FlowControlUsage, PriorityLevel, Requester, seat_per_item};
-use crate::kv::{
-    Consistency, Freshness, HashKv, KeyRange, Kv, KvError, Leadership, LeaseGranted, LeaseStatus, Leases, RangeRequest,
-    RangeResponse, Revision, TopicFilter, Txn, TxnResponse, WatchRequest, Watcher,
-};
-use crate::metrics::Page;
-use crate::raft::PinnedExport;
+use crate::raft::log::LogUsage;
 use crate::raft::{
-    self, Change, LeaseQuestion, LeaseTime, Member, MemberNode, MembershipError, Node, OpenError, PeerConnector, Role,
-    StoreConfig,
+    self, Change, LeaseQuestion, LeaseTime, Member, MemberNode, MembershipError, Node, OpenError, PeerConnector,
+    PinnedExport, Role, StoreConfig,
 };
-use crate::server::etcd::FastPathKv;
-use crate::space::{DiskSpace, FullDiskGuard};
-use crate::{limits, server};
+use crate::server;
 
 /// This server's replica of the store.
 ///
@@ -81,17 +80,6 @@ pub struct StoreStatus {
     pub idle: Duration,
     /// Load of its priority levels.
     pub flow_control: FlowControlUsage,
-}
-
-/// Total cost of the log since the store was opened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct LogUsage {
-    /// Number of disk syncs.
-    pub syncs: u64,
-    /// Number of appended entries.
-    pub entries: u64,
-    /// Bytes of appended entries.
-    pub bytes: u64,
 }
 
 impl Store {
@@ -144,13 +132,8 @@ impl Store {
         server::routes(self.node.clone())
     }
 
-    /// etcd's API over this replica. [`FastPathKv`] serves the most frequent calls faster: offer it each request first.
-    /// Host both on the current tokio runtime, for administrators only.
-    pub fn etcd_service(self: &Arc<Self>) -> (Routes, FastPathKv) {
-        server::etcd::routes(self.clone())
-    }
-
-    pub(crate) fn node(&self) -> &Arc<Node> {
+    /// Returns this server's Raft node.
+    pub fn node(&self) -> &Arc<Node> {
         &self.node
     }
 
@@ -216,7 +199,7 @@ impl Store {
     /// Current metrics of this replica and of the process. Must be called within a tokio runtime.
     pub async fn metrics(&self) -> Page {
         let node = self.node.clone();
-        let made = tokio::task::spawn_blocking(move || node.metrics.page()).await;
+        let made = trireme_task::spawn_blocking(move || node.metrics.page()).await;
         // This fails only if the runtime ends.
         made.unwrap_or_default()
     }
@@ -266,7 +249,7 @@ impl Store {
     }
 
     /// Changes the retention of the history, from the next compaction on.
-    pub fn set_retention(&self, retention: crate::Retention) {
+    pub fn set_retention(&self, retention: trireme_kv::retention::Retention) {
         let held = self.node.retention.lock();
         *held.unwrap_or_else(PoisonError::into_inner) = Some(retention);
     }
@@ -453,13 +436,13 @@ impl Store {
     }
 
     /// Runs a read-only transaction on this replica, without a log entry.
-    pub(crate) async fn read_txn(&self, txn: Txn, consistency: Consistency) -> Result<TxnResponse, KvError> {
+    pub async fn read_txn(&self, txn: Txn, consistency: Consistency) -> Result<TxnResponse, KvError> {
         self.read_barrier(consistency).await?;
         self.node.engine.read_txn(txn).await
     }
 
     /// Waits until this replica satisfies `consistency`.
-    pub(crate) async fn read_barrier(&self, consistency: Consistency) -> Result<(), KvError> {
+    pub async fn read_barrier(&self, consistency: Consistency) -> Result<(), KvError> {
         // A quarantined replica must not serve any read.
         if let Some(cause) = self.quarantined() {
             return Err(KvError::Stopped(format!("it is quarantined: {cause}")));
@@ -485,7 +468,7 @@ impl Store {
 /// Waits up to [`limits::SHUTDOWN_DEADLINE`] for the consensus threads.
 async fn end_threads(runtime: Runtime) {
     // A runtime must not be dropped in async code.
-    let ended = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(limits::SHUTDOWN_DEADLINE));
+    let ended = trireme_task::spawn_blocking(move || runtime.shutdown_timeout(limits::SHUTDOWN_DEADLINE));
     if let Err(error) = ended.await {
         tracing::warn!(%error, "the consensus threads did not stop cleanly");
     }

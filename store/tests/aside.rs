@@ -2,8 +2,8 @@
 
 use futures::StreamExt;
 use tokio_util::sync::CancellationToken;
+use trireme_kv::KeyRange;
 use trireme_store::AsideState;
-use trireme_store::kv::KeyRange;
 
 use crate::support::{Cluster, put, write};
 

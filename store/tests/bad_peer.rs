@@ -3,10 +3,10 @@
 //! The peer has a server's certificate, so it is a member of another version or with a bug. The log matters most: an
 //! entry that cannot be applied would stop every server, and again after each restart.
 
-use crate::support::{Cluster, get, put, write};
 use bytes::Bytes;
 use tonic::Code;
 use tonic::transport::Channel;
+use trireme_kv::limits;
 use trireme_mvcc::command::Command;
 use trireme_mvcc::outcome::Outcome;
 use trireme_mvcc::types::Txn;
@@ -15,7 +15,9 @@ use trireme_proto::peer::v1::append_response::Outcome as Appended;
 use trireme_proto::peer::v1::install_snapshot_request::Part;
 use trireme_proto::peer::v1::peer_client::PeerClient;
 use trireme_proto::peer::v1::propose_result::Outcome as Proposed;
-use trireme_store::{MemberNode, MembershipError, limits};
+use trireme_store::{MemberNode, MembershipError};
+
+use crate::support::{Cluster, get, put, write};
 
 /// Timeout of a proposal, in milliseconds.
 const TIMEOUT_MS: u64 = 10_000;

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::proxy::{Proxies, Rule};
-use crate::support::{Cluster, Setup, count, create, get, put, read, revision, write, write_again, write_fenced};
-use trireme_store::kv::{
+use trireme_kv::{
     Compare, CompareResult, CompareTarget, Consistency, KeyRange, Kv, KvError, Op, OpResponse, RangeRequest, Txn,
     WatchRequest,
 };
 use trireme_store::{MembershipError, OpenError, PlainConnector, Role, Sizes, Store};
+
+use crate::support::proxy::{Proxies, Rule};
+use crate::support::{Cluster, Setup, count, create, get, put, read, revision, write, write_again, write_fenced};
 
 /// Sizes that make a few hundred entries a long log.
 fn small() -> Sizes {
@@ -92,7 +93,7 @@ async fn concurrent_writes_share_syncs_and_each_happens_once() {
         .map(|writer| {
             // Two thirds go through followers.
             let store = cluster.store(1 + writer % 3);
-            tokio::spawn(async move {
+            trireme_task::spawn(async move {
                 for number in 0..EACH {
                     let response = write(&store, create(&format!("/w/{writer}/{number}"), "x")).await;
                     assert!(response.succeeded, "nobody else has created it");
@@ -144,7 +145,7 @@ async fn acknowledged_writes_under_way_while_the_leader_goes_are_kept() {
     let writers: Vec<_> = (0..16_u64)
         .map(|writer| {
             let store = cluster.store(cluster.follower(leader));
-            tokio::spawn(async move {
+            trireme_task::spawn(async move {
                 let mut acknowledged = Vec::new();
                 let mut unknown = 0;
                 while acknowledged.len() < 40 {

@@ -1,8 +1,9 @@
 //! Runs the conformance suite of `Kv` on a replicated store, through each of its servers.
 
+use trireme_engine::conformance;
+use trireme_kv::Kv;
+
 use crate::support::Cluster;
-use trireme_store::conformance;
-use trireme_store::kv::Kv;
 
 /// All replicas have the same content, whatever the progress of their physical compaction.
 async fn hashes_are_equal(cluster: &Cluster) {

@@ -6,21 +6,23 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use crate::support::proxy::{Proxies, Rule};
-use crate::support::{Cluster, Setup, count, get, put, read, write, write_fenced};
 use bytes::Bytes;
 use futures::StreamExt;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
-use trireme_store::engine::{AppliedPosition, Command, Engine, EngineOptions, Entry};
-use trireme_store::kv::{Consistency, KeyRange, Kv, KvError, Op, RangeRequest, Txn, WatchRequest};
+use trireme_engine::engine::{AppliedPosition, Command, Engine, EngineOptions, Entry};
+use trireme_kv::space::DiskSpaceLimits;
+use trireme_kv::{Consistency, KeyRange, Kv, KvError, Op, RangeRequest, Txn, WatchRequest};
 use trireme_store::{
-    Alarm, AlarmKind, BackupError, BackupFile, ConnectError, DiskSpaceLimits, MemberNode, MembershipError, OpenError,
-    PeerConnector, PlainConnector, RecoverError, RestoreError, Sizes, Store, StoreConfig, WHOLE_CLUSTER, inspect,
-    recover, restore, tune,
+    Alarm, AlarmKind, BackupError, BackupFile, ConnectError, MemberNode, MembershipError, OpenError, PeerConnector,
+    PlainConnector, RecoverError, RestoreError, Sizes, Store, StoreConfig, WHOLE_CLUSTER, inspect, recover, restore,
+    tune,
 };
+
+use crate::support::proxy::{Proxies, Rule};
+use crate::support::{Cluster, Setup, count, get, put, read, write, write_fenced};
 
 fn data_dir(cluster: &Cluster, id: u64) -> PathBuf {
     cluster.config(id).data_dir
@@ -329,7 +331,7 @@ async fn a_backup_of_any_server_made_while_writing_goes_on_becomes_a_new_cluster
     cluster.wait_until_equal().await;
     let writer = {
         let store = cluster.store(leader);
-        tokio::spawn(async move { fill(&store, "/later/", 100).await })
+        trireme_task::spawn(async move { fill(&store, "/later/", 100).await })
     };
     let path = cluster.directory.path().join("backup");
     let revision = save_backup(&cluster.store(follower), &path).await;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use crate::support::{Cluster, PATIENCE, get, write};
+use trireme_kv::{Leases, Op, Txn};
 use trireme_store::Store;
-use trireme_store::kv::{Leases, Op, Txn};
+
+use crate::support::{Cluster, PATIENCE, get, write};
 
 fn attached(key: &'static str, lease: i64) -> Txn {
     let op = Op::Put {
@@ -136,7 +137,7 @@ async fn without_a_majority_no_lease_is_renewed_or_ended() {
     let revision = store.status().applied_revision;
     let refused = store.keep_alive(id).await;
     assert!(
-        matches!(refused, Err(trireme_store::kv::KvError::Unavailable(_))),
+        matches!(refused, Err(trireme_kv::KvError::Unavailable(_))),
         "{refused:?}"
     );
     assert_eq!(store.status().applied_revision, revision);

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::support::{Cluster, PATIENCE, get, put, revision, write};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use trireme_store::kv::{KeyRange, Kv, KvError, Leases, WatchRequest};
-use trireme_store::metrics::Page;
+use trireme_kv::metrics::Page;
+use trireme_kv::{KeyRange, Kv, KvError, Leases, WatchRequest};
 use trireme_store::{Alarm, AlarmKind, Sizes, Store};
+
+use crate::support::{Cluster, PATIENCE, get, put, revision, write};
 
 /// Metrics covered by `watchers.rs`, `snapshots.rs`, `damage.rs`, and the load test in `tests/etcd/`.
 const ELSEWHERE: [&str; 11] = [
@@ -130,7 +131,7 @@ async fn every_metric_moves() {
         let mut readers = JoinSet::new();
         for _ in 0..64 {
             let store = store.clone();
-            readers.spawn(async move { get(&store, "/k/1").await });
+            readers.spawn(trireme_task::boxed(async move { get(&store, "/k/1").await }));
         }
         readers.join_all().await;
     })
@@ -144,7 +145,9 @@ async fn every_metric_moves() {
     for number in 0..96 {
         let store = store.clone();
         let value = "v".repeat(1_400_000);
-        flood.spawn(async move { store.txn(put(&format!("/flood/{number}"), value), None).await.map(drop) });
+        flood.spawn(trireme_task::boxed(async move {
+            store.txn(put(&format!("/flood/{number}"), value), None).await.map(drop)
+        }));
     }
     // The proposals take longer than reading the metric.
     until_moved(&mut seen, &store, "trireme_store_proposals_in_flight_bytes", || async {

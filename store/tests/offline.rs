@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::support::{Cluster, put, write};
 use futures::StreamExt;
-use trireme_store::kv::Leases;
+use trireme_kv::Leases;
 use trireme_store::offline::{ArchiveKind, LogFilter, OfflineError, ServerFiles, check_archive};
+
+use crate::support::{Cluster, put, write};
 
 /// Returns the content of every file below a directory.
 fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::support::proxy::{Proxies, Rule};
-use crate::support::{Cluster, Network, Setup, get, put, write};
 use tonic::transport::Channel;
-use trireme_store::kv::Kv;
+use trireme_kv::Kv;
 use trireme_store::{
     CLUSTER_REPLACED, ConnectError, MembershipError, PeerConnector, PlainConnector, REMOVED, StoreConfig, recover,
 };
+
+use crate::support::proxy::{Proxies, Rule};
+use crate::support::{Cluster, Network, Setup, get, put, write};
 
 /// Address without a listener.
 const NOWHERE: &str = "127.0.0.1:1";

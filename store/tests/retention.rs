@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use crate::support::{Cluster, PATIENCE, put, revision, write};
 use tokio::time::timeout;
-use trireme_store::kv::{Consistency, KeyRange, Kv, KvError, RangeRequest, Revision};
-use trireme_store::{Retention, Store};
+use trireme_kv::retention::Retention;
+use trireme_kv::{Consistency, KeyRange, Kv, KvError, RangeRequest, Revision};
+use trireme_store::Store;
+
+use crate::support::{Cluster, PATIENCE, put, revision, write};
 
 async fn metric(store: &Store, name: &str) -> Revision {
     store.metrics().await.value(name).unwrap() as Revision

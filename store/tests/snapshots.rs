@@ -111,7 +111,7 @@ fn keep_writing(store: Arc<Store>) -> (CancellationToken, watch::Receiver<u64>, 
     let stop = CancellationToken::new();
     let stopped = stop.clone();
     let (progress, written) = watch::channel(0);
-    let writing = tokio::spawn(async move {
+    let writing = trireme_task::spawn(async move {
         while !stopped.is_cancelled() {
             let number = *progress.borrow();
             write(&store, put(&format!("/more/{}", number % 100), number.to_string())).await;

@@ -5,19 +5,20 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::support::{Cluster, PATIENCE, put, revision, write};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::Streaming;
 use tonic::transport::Endpoint;
+use trireme_engine::engine::limits::{WATCH_ROUND_BYTES, WINDOW_BYTES};
+use trireme_kv::{KeyRange, Kv};
 use trireme_proto::etcd::server::watch_client::WatchClient;
 use trireme_proto::etcd::server::watch_request::RequestUnion;
 use trireme_proto::etcd::server::{WatchCreateRequest, WatchRequest, WatchResponse};
 use trireme_store::Store;
-use trireme_store::engine::limits::{WATCH_ROUND_BYTES, WINDOW_BYTES};
-use trireme_store::kv::{KeyRange, Kv};
+
+use crate::support::{Cluster, PATIENCE, put, revision, write};
 
 /// Server with etcd's API.
 struct Served {
@@ -30,8 +31,8 @@ impl Served {
         let cluster = Cluster::start(1).await;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (routes, _) = cluster.store(1).etcd_service();
-        tokio::spawn(async move {
+        let (routes, _) = trireme_etcd::routes(cluster.store(1).clone());
+        trireme_task::spawn(async move {
             let incoming = TcpListenerStream::new(listener);
             let server = tonic::transport::Server::builder().add_routes(routes);
             server.serve_with_incoming(incoming).await.unwrap();

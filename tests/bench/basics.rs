@@ -251,7 +251,7 @@ type Placement = tokio::task::JoinHandle<Result<Instant>>;
 fn watch_placement(client: &Client, name: &str) -> Placement {
     let api: Api<Pod> = Api::namespaced(client, NAMESPACE);
     let mut watch = api.watch("", &format!("metadata.name={name}"), 0).patient();
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         loop {
             if let TypedWatchItem::Applied(pod, _) = watch.next().await?
                 && pod.spec.is_some_and(|spec| !spec.node_name.is_empty())

@@ -2,7 +2,7 @@
 
 use trireme_tests::{
     chaos::{ChaosOptions, ChaosReport, faults::Fault, run},
-    harness::{ClusterOptions, faults_trireme},
+    harness::ClusterOptions,
 };
 
 /// Number of faults in a short run.
@@ -53,7 +53,6 @@ async fn a_planted_bug_is_caught() {
         1,
         AT_WORK,
         ClusterOptions {
-            trireme: faults_trireme(),
             environment: vec![("TRIREME_PLANTED".to_owned(), "ack-before-replication".to_owned())],
             ..ClusterOptions::default()
         },

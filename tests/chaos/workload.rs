@@ -63,7 +63,7 @@ pub fn spawn_writer(
     progress: Arc<Progress>,
     stop: watch::Receiver<bool>,
 ) -> JoinHandle<Vec<WriteRecord>> {
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         let api: Api<ConfigMap> = Api::namespaced(&client, NAMESPACE);
         let register = format!("register-{writer}");
         let mut records = Vec::new();
@@ -168,7 +168,7 @@ pub fn spawn_watcher(
     start: i64,
     mut until: watch::Receiver<Option<i64>>,
 ) -> JoinHandle<Result<Vec<SeenChange>>> {
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         let api: Api<ConfigMap> = Api::namespaced(&client, NAMESPACE);
         let mut watch = api.watch(&format!("app={WRITER_LABEL}"), "", start).patient();
         let mut seen = Vec::new();
@@ -208,7 +208,7 @@ pub fn spawn_watcher(
 
 /// Starts a watcher that records all states of all pods until it is stopped.
 pub fn spawn_pod_watcher(client: Client, mut stop: watch::Receiver<bool>) -> JoinHandle<Result<BTreeSet<SeenPod>>> {
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         let api: Api<Pod> = Api::namespaced(&client, NAMESPACE);
         let mut watch = api.watch("", "", 0).patient();
         let mut seen = BTreeSet::new();
@@ -233,7 +233,7 @@ pub fn spawn_pod_watcher(client: Client, mut stop: watch::Receiver<bool>) -> Joi
 
 /// Scales the Deployment up and down until it is stopped.
 pub fn spawn_scaler(client: Client, mut stop: watch::Receiver<bool>) -> JoinHandle<()> {
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         for step in 0_i32.. {
             if *stop.borrow() {
                 return;

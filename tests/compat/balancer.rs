@@ -27,7 +27,7 @@ impl Balancer {
         let address = listener.local_addr()?;
         let servers = Arc::new(RwLock::new(servers));
         let led_to = Arc::default();
-        let accepting = tokio::spawn(accept(listener, Arc::clone(&servers), Arc::clone(&led_to)));
+        let accepting = trireme_task::spawn(accept(listener, Arc::clone(&servers), Arc::clone(&led_to)));
         Ok(Self {
             address,
             servers,
@@ -61,7 +61,7 @@ impl Drop for Balancer {
 async fn accept(listener: TcpListener, servers: Arc<RwLock<Vec<String>>>, led_to: Arc<RwLock<BTreeSet<String>>>) {
     while let Ok((client, _)) = listener.accept().await {
         let servers = servers.read().await.clone();
-        tokio::spawn(lead(client, servers, Arc::clone(&led_to)));
+        trireme_task::spawn(lead(client, servers, Arc::clone(&led_to)));
     }
 }
 

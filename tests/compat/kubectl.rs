@@ -82,8 +82,8 @@ impl Kubectl {
         let stock = Self::new(cluster, PathBuf::from("kubectl")).await;
         let debian = async { Self::new(cluster, debian().await?).await };
         Ok([
-            unless_missing("a kubectl on the path", stock)?,
-            unless_missing("Debian's kubectl", debian.await)?,
+            unless_missing("a kubectl on the path", stock),
+            unless_missing("Debian's kubectl", debian.await),
         ]
         .into_iter()
         .flatten()

@@ -1,4 +1,4 @@
-//! Downloads clients. If one is not available, its tests are skipped with a message, unless it is required.
+//! Downloads clients. If one is not available, its tests are skipped.
 
 use std::{
     fs::File,
@@ -11,24 +11,14 @@ use anyhow::{Context, Result, bail, ensure};
 use nix::fcntl::{Flock, FlockArg};
 use tokio::process::Command;
 
-/// Environment variable. `1` makes all clients required.
-const REQUIRED: &str = "TRIREME_REQUIRE_CLIENTS";
-
 /// Timeout of a download.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// Returns the downloaded client, or `None` if it is not available and not required.
-pub(crate) fn unless_missing<T>(what: &str, fetched: Result<T>) -> Result<Option<T>> {
-    match fetched {
-        Ok(fetched) => Ok(Some(fetched)),
-        Err(error) if std::env::var(REQUIRED).as_deref() == Ok("1") => Err(error.context(format!(
-            "{what} cannot be had, and {REQUIRED} says that it must be there"
-        ))),
-        Err(error) => {
-            eprintln!("not tested: {what} cannot be had: {error:#}");
-            Ok(None)
-        }
-    }
+/// Returns the downloaded client, or `None` if it is not available.
+pub(crate) fn unless_missing<T>(what: &str, fetched: Result<T>) -> Option<T> {
+    fetched
+        .inspect_err(|error| trireme_require::skip(&format!("{what} ({error:#})")))
+        .ok()
 }
 
 /// Returns a cache directory. `fetch` fills it if it does not exist yet.
@@ -56,6 +46,9 @@ where
 
 /// Returns the user's cache directory.
 fn cache() -> Result<PathBuf> {
+    if let Some(cache) = std::env::var_os("TRIREME_CACHE_DIR") {
+        return Ok(cache.into());
+    }
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let home = std::env::var_os("HOME").map(|home| Path::new(&home).join(".cache"));
     Ok(cache.or(home).context("there is no home folder")?.join("trireme"))

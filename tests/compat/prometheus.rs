@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(400);
 async fn script(name: &str) -> Result<Option<Command>> {
     for program in ["prometheus", "promtool", "python3"] {
         let version = run(Command::new(program).arg("--version")).await;
-        if unless_missing(program, version)?.is_none() {
+        if unless_missing(program, version).is_none() {
             return Ok(None);
         }
     }

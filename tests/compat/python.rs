@@ -94,7 +94,7 @@ async fn script(python: &Path, cluster: &Cluster, name: &str, arguments: &[Strin
 /// Also runs the conformance specs of `sig-api-machinery`, which have their names in `python/machinery/`.
 #[tokio::test]
 async fn pythons_typed_and_dynamic_clients() -> Result<()> {
-    let Some(python) = unless_missing("Python's client", interpreter().await)? else {
+    let Some(python) = unless_missing("Python's client", interpreter().await) else {
         return Ok(());
     };
     let cluster = with_agents(1).await?;
@@ -107,7 +107,7 @@ async fn pythons_typed_and_dynamic_clients() -> Result<()> {
 /// Requests that follow the served OpenAPI documents, or nearly so, never cause a server error.
 #[tokio::test]
 async fn no_request_made_from_the_schema_ends_in_an_error_of_the_server() -> Result<()> {
-    let Some(python) = unless_missing("schemathesis", interpreter().await)? else {
+    let Some(python) = unless_missing("schemathesis", interpreter().await) else {
         return Ok(());
     };
     let cluster = with_agents(0).await?;

@@ -7,7 +7,7 @@ use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, Command},
 };
-use trireme_control_plane::limits::BUCKET_PART_BYTES;
+use trireme_base::limits::BUCKET_PART_BYTES;
 use trireme_tests::harness::{Cluster, PATIENCE, free_ports, text, wait_until, workspace};
 
 use crate::{
@@ -78,7 +78,7 @@ impl Service {
 #[tokio::test]
 async fn backups_go_to_a_bucket_and_restore_from_it() -> Result<()> {
     let python = interpreter_with(workspace().join("tests/compat/s3/requirements.txt")).await;
-    let Some(python) = unless_missing("moto's S3 server", python)? else {
+    let Some(python) = unless_missing("moto's S3 server", python) else {
         return Ok(());
     };
     let (service, cluster) = tokio::try_join!(Service::start(&python), Cluster::start(servers_only(1)))?;

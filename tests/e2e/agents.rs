@@ -203,7 +203,7 @@ fn spawn_binding_watcher(
     client: Client,
     mut stop: watch::Receiver<bool>,
 ) -> JoinHandle<Result<BTreeMap<String, BTreeSet<String>>>> {
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         let api: Api<Pod> = Api::all(&client);
         let mut watch = api.watch("", "", 0).patient();
         let mut bindings: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();

@@ -152,7 +152,7 @@ impl Load {
     fn start(kubeconfig: PathBuf) -> Self {
         let (stop, requests) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let (stopped, counted) = (stop.clone(), requests.clone());
-        let task = tokio::spawn(async move {
+        let task = trireme_task::spawn(async move {
             while !stopped.load(Ordering::SeqCst) {
                 let directory = kubeconfig.parent().context("a directory")?;
                 let config = Kubeconfig::read(&kubeconfig)?.access(None, directory)?.config;

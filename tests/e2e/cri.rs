@@ -19,9 +19,6 @@ use crate::e2e::{
     workloads::workloads_do_their_work,
 };
 
-/// Environment variable. `1` makes these tests required.
-const REQUIRED: &str = "TRIREME_REQUIRE_CONTAINERD";
-
 /// Beginning of the name of a service table's lock file.
 const LOCK_PREFIX: &str = "trireme-services-";
 
@@ -31,15 +28,7 @@ pub(crate) fn possible() -> bool {
         let path = std::env::var_os("PATH").unwrap_or_default();
         std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
     };
-    if nix::unistd::geteuid().is_root() && installed("containerd") && installed("runc") {
-        return true;
-    }
-    assert!(
-        std::env::var(REQUIRED).as_deref() != Ok("1"),
-        "{REQUIRED} is set, but containers need root, containerd and runc"
-    );
-    eprintln!("skipped: containers need root, containerd and runc");
-    false
+    trireme_require::root() && trireme_require::has(installed("containerd") && installed("runc"), "containerd and runc")
 }
 
 pub(crate) fn in_containers() -> ClusterOptions {

@@ -97,7 +97,7 @@ async fn a_profile_names_functions(cluster: &Cluster) -> Result<()> {
     let profile = poll_until("a profile with samples", PATIENCE, || async {
         let path = "/debug/pprof/profile?seconds=2&format=folded";
         let lines = cluster.ok(&["get", "--raw", path]).await?;
-        Ok(lines.contains("trireme_control_plane::").then_some(()))
+        Ok(lines.contains("trireme_apiserver::").then_some(()))
     });
     tokio::select! {
         outcome = profile => outcome,

@@ -22,7 +22,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use trireme_client::Api;
-use trireme_control_plane::pki::{CertificateSource, client_config};
+use trireme_pki::{CertificateSource, client_config};
 use trireme_proto::api::core::v1::ConfigMap;
 use trireme_tests::harness::{Cluster, ClusterOptions, PATIENCE, etcd::Usage, wait_until};
 
@@ -87,7 +87,7 @@ impl Neighbour {
         let mut mine = api.create(&mine).await?;
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
-        let rounds = tokio::spawn(async move {
+        let rounds = trireme_task::spawn(async move {
             let mut rounds = 0;
             while !stopped.load(Ordering::Relaxed) {
                 rounds += 1;
@@ -230,7 +230,7 @@ async fn slow_clients_are_let_go() -> Result<()> {
             for begun in [&b""[..], b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"] {
                 let mut stream = access.tcp().await?;
                 stream.write_all(begun).await?;
-                slow.push(tokio::spawn(async move { rest_of(&mut stream).await }));
+                slow.push(trireme_task::spawn(async move { rest_of(&mut stream).await }));
             }
             let mut stream = access.connect().await?;
             stream.write_all(body).await?;
@@ -241,12 +241,14 @@ async fn slow_clients_are_let_go() -> Result<()> {
             ] {
                 let mut stream = access.connect().await?;
                 stream.write_all(begun).await?;
-                slow.push(tokio::spawn(async move { rest_of(&mut stream).await }));
+                slow.push(trireme_task::spawn(async move { rest_of(&mut stream).await }));
             }
             let mut http2 = Http2::begin(access.connect().await?).await?;
             http2.unfinished_request(1);
             http2.send().await?;
-            slow.push(tokio::spawn(async move { http2.closed().await.map(|_| Vec::new()) }));
+            slow.push(trireme_task::spawn(
+                async move { http2.closed().await.map(|_| Vec::new()) },
+            ));
         }
         for connection in slow {
             let said = connection.await?.context("a slow connection stays open")?;

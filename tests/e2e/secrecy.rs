@@ -11,7 +11,7 @@ use tokio::{
     process::Command,
 };
 use tokio_rustls::TlsConnector;
-use trireme_control_plane::pki::{CertificateSource, client_config};
+use trireme_pki::{CertificateSource, client_config};
 use trireme_tests::harness::{Cluster, text};
 
 use super::damage::servers_only;

@@ -228,7 +228,7 @@ async fn no_request_fails_while_an_agent_restarts(site: &mut Site) -> Result<()>
     })
     .await?;
     site.start_agent(0)?;
-    let requests = tokio::task::spawn_blocking(|| requests.wait_with_output()).await??;
+    let requests = trireme_task::spawn_blocking(|| requests.wait_with_output()).await??;
     let errors = String::from_utf8_lossy(&requests.stderr);
     ensure!(requests.status.success(), "a request failed: {errors}");
     // The new agent works: it restores what another program removes.

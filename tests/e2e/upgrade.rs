@@ -1,6 +1,6 @@
 //! Tests of upgrades: up and back under load, a leader that dies, programs that do not work, and refusals.
 //!
-//! Other releases are small scripts. They start the program with the feature `faults`, and tell it which release to be.
+//! Other releases are small scripts. They start a binary with fault injection, and tell it which release to be.
 
 use std::{
     collections::BTreeSet,
@@ -23,7 +23,7 @@ use trireme_proto::{
     release::{kubernetes_version, own},
     v1::{CreateTokenRequest, JoinRole, ProgramRequest, Release, upgrades_client::UpgradesClient},
 };
-use trireme_tests::harness::{Cluster, ClusterOptions, PATIENCE, faults_trireme, free_ports, text, wait_until};
+use trireme_tests::harness::{Cluster, ClusterOptions, PATIENCE, default_trireme, free_ports, text, wait_until};
 
 use super::{agents::containers, manifests::deployment};
 
@@ -51,7 +51,7 @@ fn file(cluster: &Cluster, name: &str, content: &str) -> Result<String> {
 
 /// Writes a working program of a release. As an agent, it waits while the cluster's directory has the file `hold`.
 fn program(cluster: &Cluster, release: &Release) -> Result<String> {
-    let (line, real, hold) = (release.to_line(), faults_trireme(), cluster.data_dir().join("hold"));
+    let (line, real, hold) = (release.to_line(), default_trireme(), cluster.data_dir().join("hold"));
     let script = format!(
         "#!/bin/sh\nwhile [ $1 = agent ] && [ -e '{}' ]; do sleep 0.1; done\n\
          export {PRETENDED_RELEASE_VARIABLE}='{line}'\nexec '{}' \"$@\"\n",
@@ -65,7 +65,6 @@ async fn start(servers: usize, agents: usize) -> Result<Cluster> {
     Cluster::start(ClusterOptions {
         servers,
         agents,
-        trireme: faults_trireme(),
         ..ClusterOptions::default()
     })
     .await
@@ -185,7 +184,7 @@ async fn refusals(cluster: &Cluster) -> Result<()> {
 }
 
 async fn rollbacks(cluster: &Cluster) -> Result<()> {
-    let (line, real) = (own().to_line(), faults_trireme().display().to_string());
+    let (line, real) = (own().to_line(), default_trireme().display().to_string());
     let process_id = cluster.process_id("server-1")?;
     for (body, timeout, words) in [
         ("exit 3", "90s", ["server server-1 stays", "exit status: 3"]),
@@ -255,7 +254,7 @@ async fn there_is_no_way_back_after_finalize() -> Result<()> {
 async fn finalize(cluster: &Cluster) -> Result<()> {
     let (new, old) = (program(cluster, &later(1))?, program(cluster, own())?);
     let version = later(1).newest_cluster_version;
-    let real = faults_trireme().display().to_string();
+    let real = default_trireme().display().to_string();
     for path in [&real, &new] {
         let said = cluster.ok(&["cluster", "finalize"]).await?;
         ensure!(said.contains("the newest that its servers support"), "{said}");
@@ -311,7 +310,7 @@ impl Load {
     fn start(client: Client) -> Self {
         let (stop, may_fail) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
         let (stopped, excused) = (stop.clone(), may_fail.clone());
-        let task = tokio::spawn(async move {
+        let task = trireme_task::spawn(async move {
             let (maps, mut acknowledged) = (Api::<ConfigMap>::namespaced(&client, "default"), Vec::new());
             let mut number = 0;
             while !stopped.load(Ordering::SeqCst) {

@@ -48,7 +48,7 @@ async fn locks(target: &Target) -> Result<()> {
     ensure!(again.key == held.key, "a lease holds a lock once");
 
     let mut second = client(1);
-    let waiting = tokio::spawn(async move { second.lock(lock_of("lock", two)).await });
+    let waiting = trireme_task::spawn(async move { second.lock(lock_of("lock", two)).await });
     in_line(target, "lock", 2).await?;
     ensure!(!waiting.is_finished());
     client(2).unlock(UnlockRequest { key: held.key }).await?;
@@ -58,7 +58,7 @@ async fn locks(target: &Target) -> Result<()> {
     // The end of the lease also releases the lock.
     let three = grant(target, 0, 600).await?;
     let mut third = client(0);
-    let waiting = tokio::spawn(async move { third.lock(lock_of("lock", three)).await });
+    let waiting = trireme_task::spawn(async move { third.lock(lock_of("lock", three)).await });
     in_line(target, "lock", 2).await?;
     target.leases().lease_revoke(LeaseRevokeRequest { id: two }).await?;
     let next = waiting.await??.into_inner();
@@ -92,7 +92,7 @@ async fn waiters_that_leave(target: &Target) -> Result<()> {
     };
     for _ in 0..leaving {
         let mut second = client(1);
-        let waiting = tokio::spawn(async move { second.lock(lock_of("leave", two)).await });
+        let waiting = trireme_task::spawn(async move { second.lock(lock_of("leave", two)).await });
         in_line(target, "leave", 2).await?;
         waiting.abort();
         in_line(target, "leave", 1).await?;
@@ -107,7 +107,7 @@ async fn elections(target: &Target) -> Result<()> {
     ensure_refused(client(0).leader(name()).await, Code::Unknown, "election: no leader")?;
     // etcd accepts a stream only with its first message.
     let (mut observer, request) = (client(2), name());
-    let observing = tokio::spawn(async move { observer.observe(request).await });
+    let observing = trireme_task::spawn(async move { observer.observe(request).await });
 
     let (one, two) = (grant(target, 0, 600).await?, grant(target, 0, 600).await?);
     let campaign = |lease, value: &str| CampaignRequest {
@@ -126,7 +126,7 @@ async fn elections(target: &Target) -> Result<()> {
 
     let mut second = client(1);
     let other = campaign(two, "second");
-    let waiting = tokio::spawn(async move { second.campaign(other).await });
+    let waiting = trireme_task::spawn(async move { second.campaign(other).await });
     in_line(target, "vote", 2).await?;
     ensure!(!waiting.is_finished());
     let proclaim = |leader: LeaderKey| ProclaimRequest {

@@ -143,7 +143,7 @@ pub(crate) async fn a_full_disk_can_be_cleared() -> Result<()> {
 }
 
 fn is_whole(reserve: &Path) -> bool {
-    let bytes = trireme_store::limits::SPACE_RESERVE_BYTES;
+    let bytes = trireme_kv::limits::SPACE_RESERVE_BYTES;
     std::fs::metadata(reserve).is_ok_and(|file| file.len() == bytes)
 }
 

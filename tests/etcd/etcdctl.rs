@@ -33,17 +33,13 @@ pub(crate) async fn check(trireme: &Trireme) -> Result<()> {
     members(&ctl).await.context("member")?;
     endpoints(&ctl).await.context("endpoint")?;
     upkeep(&ctl, trireme).await.context("upkeep")?;
-    refusals(&ctl).await.context("refusals")?;
-    performance(&ctl).await.context("check perf")
+    refusals(&ctl).await.context("refusals")
 }
 
-/// Returns true if `etcdctl` is installed. Prints a message if not.
+/// Returns true if `etcdctl` is installed. Reports a skip if not.
 pub(crate) async fn is_installed() -> bool {
     let found = Command::new("etcdctl").arg("version").output().await.is_ok();
-    if !found {
-        eprintln!("skipped: no etcdctl is installed");
-    }
-    found
+    trireme_require::has(found, "etcdctl")
 }
 
 impl Ctl {
@@ -378,13 +374,17 @@ async fn refusals(ctl: &Ctl) -> Result<()> {
 }
 
 /// Runs `etcdctl check perf`: 150 writes per second for a minute, which it deletes afterwards. The speed is not tested.
-async fn performance(ctl: &Ctl) -> Result<()> {
+pub(crate) async fn performance(trireme: &Trireme) -> Result<()> {
+    if !is_installed().await {
+        return Ok(());
+    }
+    let ctl = Ctl::plain(trireme.endpoints()?.join(","));
     let output = ctl.command(&["check", "perf", "--load", "s"]).output().await?;
     let said = text(&output.stdout) + &text(&output.stderr);
     ensure!(
         said.contains("Throughput is") || said.contains("Throughput too low"),
         "{said}"
     );
-    ensure!(listed(ctl, &["/etcdctl-check-perf/", "--prefix"]).await?.is_empty());
+    ensure!(listed(&ctl, &["/etcdctl-check-perf/", "--prefix"]).await?.is_empty());
     Ok(())
 }

@@ -259,7 +259,7 @@ impl Flood {
     fn begin(address: String) -> Self {
         let (stop, tally) = (Arc::<AtomicBool>::default(), Tally::default());
         let (until, counts) = (stop.clone(), tally.clone());
-        let running = tokio::spawn(on_own_thread(move || async move {
+        let running = trireme_task::spawn(on_own_thread(move || async move {
             let connections = (0..CONNECTIONS).map(|_| pour(address.clone(), until.clone(), counts.clone()));
             futures::future::try_join_all(connections).await.map(drop)
         }));
@@ -334,7 +334,7 @@ async fn pour(address: String, stop: Arc<AtomicBool>, tally: Tally) -> Result<()
 
 /// Keeps a lease alive until it is stopped. Returns the number of renewals. Fails if the lease is lost.
 fn keep_alive(client: Target, id: i64, stop: Arc<AtomicBool>) -> JoinHandle<Result<usize>> {
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         let mut renewals = 0;
         let period = Duration::from_secs(LEASE_S.unsigned_abs()) / 4;
         let mut interval = tokio::time::interval(period);

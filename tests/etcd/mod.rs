@@ -44,7 +44,7 @@ async fn does_what_etcd_does() -> Result<()> {
 #[tokio::test]
 async fn etcd_does_what_is_expected() -> Result<()> {
     let Some(etcd) = Etcd::start().await? else {
-        eprintln!("skipped: no etcd is installed");
+        trireme_require::skip("etcd");
         return Ok(());
     };
     let target = Target::new(Peer::Etcd, vec![etcd.endpoint()])?;
@@ -55,6 +55,12 @@ async fn etcd_does_what_is_expected() -> Result<()> {
 async fn the_stock_command_line_works() -> Result<()> {
     let trireme = Trireme::start().await?;
     etcdctl::check(&trireme).await
+}
+
+#[tokio::test]
+async fn etcdctl_check_perf_works() -> Result<()> {
+    let trireme = Trireme::start().await?;
+    etcdctl::performance(&trireme).await
 }
 
 #[tokio::test]
@@ -89,7 +95,7 @@ async fn certificates_decide_who_is_served() -> Result<()> {
 
 #[tokio::test]
 async fn a_failing_disk_ends_its_server_and_no_other() -> Result<()> {
-    if is_root() {
+    if trireme_require::root() {
         disk::a_failing_disk_ends_its_server().await?;
     }
     Ok(())
@@ -97,17 +103,8 @@ async fn a_failing_disk_ends_its_server_and_no_other() -> Result<()> {
 
 #[tokio::test]
 async fn a_full_disk_can_be_cleared() -> Result<()> {
-    if is_root() {
+    if trireme_require::root() {
         disk::a_full_disk_can_be_cleared().await?;
     }
     Ok(())
-}
-
-/// Returns true if the test may create file systems.
-fn is_root() -> bool {
-    let root = nix::unistd::geteuid().is_root();
-    if !root {
-        eprintln!("not tested: only root can mount");
-    }
-    root
 }

@@ -45,7 +45,7 @@ impl Stream {
         let mut client = target.watches(server);
         Self {
             requests,
-            opening: Some(tokio::spawn(async move { client.watch(outgoing).await })),
+            opening: Some(trireme_task::spawn(async move { client.watch(outgoing).await })),
             answers: None,
         }
     }

@@ -7,10 +7,9 @@
 mod scenario;
 mod stage;
 
-use trireme_store::Failpoint;
+use trireme_engine::faults::Failpoint;
 
-use crate::failpoints::scenario::Scenario;
-use crate::failpoints::stage::Stage;
+use crate::failpoints::{scenario::Scenario, stage::Stage};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_at_any_point_breaks_no_promise() {

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use tokio::time::timeout;
+use trireme_engine::faults::Failpoint;
 use trireme_proto::etcd::server::{MemberRemoveRequest, cluster_client::ClusterClient};
-use trireme_store::Failpoint;
 use trireme_tests::harness::PATIENCE;
 
 use crate::failpoints::stage::Stage;
@@ -171,7 +171,7 @@ async fn removal(stage: &mut Stage, point: Failpoint) -> Result<()> {
         let id = stage.cluster.member_id(removed, helper).await?;
         stage.arm(leader, point, 1)?;
         let mut client = ClusterClient::new(stage.cluster.connect(helper).await?);
-        let asked = tokio::spawn(async move {
+        let asked = trireme_task::spawn(async move {
             // The outcome is unknown, because the leader crashes.
             let _ = timeout(PATIENCE, client.member_remove(MemberRemoveRequest { id })).await;
         });

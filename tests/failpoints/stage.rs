@@ -1,19 +1,18 @@
 //! Three servers with failpoints under load, and helpers for the scenarios.
 
-use std::ffi::OsString;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{ffi::OsString, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
+use trireme_engine::faults::Failpoint;
 use trireme_proto::etcd::server::{MemberListRequest, PutRequest, cluster_client::ClusterClient, kv_client::KvClient};
-use trireme_store::Failpoint;
-use trireme_tests::harness::etcd::{EtcdCluster, EtcdOptions};
-use trireme_tests::harness::{PATIENCE, poll_until, wait_until};
-use trireme_tests::linear::driver::Shared;
-use trireme_tests::linear::members::Members;
-use trireme_tests::linear::targets;
-use trireme_tests::linear::work::Work;
+use trireme_tests::{
+    harness::{
+        PATIENCE,
+        etcd::{EtcdCluster, EtcdOptions},
+        poll_until, wait_until,
+    },
+    linear::{driver::Shared, members::Members, targets, work::Work},
+};
 
 /// Number of clients. Small, so that the history can be checked in seconds.
 const CLIENTS: usize = 6;

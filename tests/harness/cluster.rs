@@ -82,19 +82,11 @@ impl Default for ClusterOptions {
 }
 
 /// Returns the program built by cargo, unless the environment names another.
-pub(super) fn default_trireme() -> PathBuf {
+pub fn default_trireme() -> PathBuf {
     if let Some(path) = std::env::var_os("TRIREME_BIN") {
         return path.into();
     }
     workspace().join("target/debug/trireme")
-}
-
-/// Returns the program with the feature `faults`, built by `./x test`, unless the environment names another.
-pub fn faults_trireme() -> PathBuf {
-    if let Some(path) = std::env::var_os("TRIREME_FAULTS_BIN") {
-        return path.into();
-    }
-    workspace().join("target/faults/trireme")
 }
 
 /// Returns the root directory of the project.

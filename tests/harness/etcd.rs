@@ -16,6 +16,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+pub use connect::{NETWORK_NAMESPACES, connect};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -27,17 +28,9 @@ use trireme_proto::etcd::server::{
     Member as KnownMember, MemberListRequest, MemberRemoveRequest, StatusRequest, StatusResponse,
     cluster_client::ClusterClient, maintenance_client::MaintenanceClient,
 };
-
-pub use connect::{NETWORK_NAMESPACES, connect};
 pub use usage::Usage;
 
-use super::{
-    cluster::{default_trireme, faults_trireme},
-    look::runs,
-    metrics::metrics,
-    ports::free_ports,
-    wait::poll_until,
-};
+use super::{cluster::default_trireme, look::runs, metrics::metrics, ports::free_ports, wait::poll_until};
 
 /// Timeout for anything that normally takes seconds.
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -110,10 +103,9 @@ struct Member {
 }
 
 impl EtcdOptions {
-    /// Returns options for three members on loopback with the feature `faults`.
+    /// Returns options for three members on loopback with more flags, such as `--failpoints`.
     pub fn breakable(arguments: &[&str]) -> Self {
         Self {
-            trireme: faults_trireme(),
             arguments: arguments.iter().map(|&argument| argument.to_owned()).collect(),
             ..Self::new(Peer::Trireme)
         }

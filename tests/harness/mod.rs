@@ -11,7 +11,7 @@ mod reserve;
 mod site;
 mod wait;
 
-pub use cluster::{Cluster, ClusterOptions, Member, Output, Runtime, faults_trireme, workspace};
+pub use cluster::{Cluster, ClusterOptions, Member, Output, Runtime, default_trireme, workspace};
 pub use look::{PATIENCE, condition, number, rows, runs, text};
 pub use metrics::metrics;
 pub use namespace::Namespace;

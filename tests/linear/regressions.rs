@@ -273,7 +273,7 @@ pub async fn crash_while_defragmenting(cluster: &mut EtcdCluster) -> Result<()> 
             writer.put(&format!("k{}", round % 10), 256).await?;
         }
         let mut maintenance = MaintenanceClient::new(cluster.connect(crashing).await?);
-        let asked = tokio::spawn(async move { maintenance.defragment(DefragmentRequest {}).await.map(drop) });
+        let asked = trireme_task::spawn(async move { maintenance.defragment(DefragmentRequest {}).await.map(drop) });
         tokio::time::sleep(Duration::from_millis(3)).await;
         cluster.kill(crashing)?;
         // The defragmentation may have finished before the kill.
@@ -314,7 +314,7 @@ pub async fn woken_leader_does_not_answer_from_the_past(cluster: &mut EtcdCluste
     .await?;
     for _ in 0..20 {
         let mut kv = KvClient::new(channel.clone());
-        asked.push(tokio::spawn(async move {
+        asked.push(trireme_task::spawn(async move {
             tokio::time::timeout(ANSWER_TIMEOUT, kv.range(latest("k-stale"))).await
         }));
     }

@@ -18,7 +18,7 @@ async fn rounds(members: EtcdOptions, faults: &[Fault]) -> Vec<Report> {
     let (faults, left_out): (Vec<Fault>, Vec<Fault>) =
         faults.iter().partition(|fault| root || fault.needs() == Needs::Nothing);
     if !left_out.is_empty() {
-        eprintln!("not tested: {left_out:?} need root, for network namespaces or file systems");
+        trireme_require::skip(&format!("root for {left_out:?}"));
     }
     let options = RunOptions {
         members,
@@ -50,7 +50,7 @@ fn assert_sound(reports: &[Report]) {
 async fn etcd_keeps_its_promises() {
     let installed = std::process::Command::new("etcd").arg("--version").output().is_ok();
     if !installed {
-        eprintln!("not tested: etcd is not installed");
+        trireme_require::skip("etcd");
         return;
     }
     assert_sound(&rounds(EtcdOptions::new(Peer::Etcd), &[Fault::None, Fault::Kill]).await);
@@ -58,10 +58,14 @@ async fn etcd_keeps_its_promises() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn trireme_keeps_its_promises() {
+    let faults = [Fault::Kill, Fault::Partition];
+    assert_sound(&rounds(EtcdOptions::new(Peer::Trireme), &faults).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trireme_keeps_its_promises_under_more_faults() {
     let faults = [
-        Fault::Kill,
         Fault::Stop,
-        Fault::Partition,
         Fault::OneWay,
         Fault::Power,
         Fault::PowerAll,

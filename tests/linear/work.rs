@@ -49,13 +49,13 @@ impl Work {
         else {
             bail!("the members cannot be read at the start");
         };
-        let clients = clients.map(|client| tokio::spawn(run_client(shared.clone(), client)));
-        let all = (0..members).map(|member| tokio::spawn(watch_all(shared.clone(), member, revision + 1)));
-        let some = (0..WATCHERS).map(|watcher| tokio::spawn(watch_some(shared.clone(), watcher)));
+        let clients = clients.map(|client| trireme_task::spawn(run_client(shared.clone(), client)));
+        let all = (0..members).map(|member| trireme_task::spawn(watch_all(shared.clone(), member, revision + 1)));
+        let some = (0..WATCHERS).map(|watcher| trireme_task::spawn(watch_some(shared.clone(), watcher)));
         Ok(Self {
             clients: clients.collect(),
             watchers: all.chain(some).collect(),
-            compactor: tokio::spawn(compact_now_and_then(shared.clone())),
+            compactor: trireme_task::spawn(compact_now_and_then(shared.clone())),
             shared,
             initial: State::at(revision, kvs),
             stop,

@@ -24,7 +24,7 @@ import yaml
 import corpus
 
 NAMESPACE = "compare"
-EXAMPLES = pathlib.Path(__file__).parents[2] / "control-plane/logic/tests/kinds"
+EXAMPLES = pathlib.Path(__file__).parents[2] / "control-plane/kinds/testdata"
 TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 
 # Fields whose values each server chooses by itself.

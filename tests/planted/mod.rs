@@ -22,7 +22,7 @@ mod replicas;
 mod support;
 
 use anyhow::Result;
-use trireme_store::Planted;
+use trireme_engine::faults::Planted;
 
 /// Maximum number of runs until a bug must be found.
 const RUNS_MAX: u64 = 100;

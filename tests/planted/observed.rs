@@ -3,18 +3,23 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use tokio::net::TcpListener;
-use tokio::task::AbortHandle;
+use tokio::{net::TcpListener, task::AbortHandle};
 use tokio_stream::wrappers::TcpListenerStream;
+use trireme_engine::faults::Planted;
 use trireme_proto::etcd::server::{CompactionRequest, kv_client::KvClient};
-use trireme_store::Planted;
-use trireme_tests::harness::wait_until;
-use trireme_tests::linear::driver::{Shared, Target};
-use trireme_tests::linear::work::Work;
+use trireme_tests::{
+    harness::wait_until,
+    linear::{
+        driver::{Shared, Target},
+        work::Work,
+    },
+};
 
-use crate::planted::Findings;
-use crate::planted::cuts::Cuts;
-use crate::planted::support::{Cluster, PATIENCE, Setup};
+use crate::planted::{
+    Findings,
+    cuts::Cuts,
+    support::{Cluster, PATIENCE, Setup},
+};
 
 const CLIENTS: usize = 12;
 /// Minimum number of responses in a run.
@@ -52,8 +57,8 @@ impl Stage {
                 url: format!("http://{}", listener.local_addr()?),
                 namespace: None,
             });
-            let router = tonic::transport::Server::builder().add_routes(server.store.etcd_service().0);
-            let serving = tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
+            let router = tonic::transport::Server::builder().add_routes(trireme_etcd::routes(server.store.clone()).0);
+            let serving = trireme_task::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
             stage.listeners.push(serving.abort_handle());
         }
         Ok(stage)

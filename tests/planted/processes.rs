@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use tokio::time::Instant;
-use trireme_store::Planted;
-use trireme_tests::harness::etcd::{EtcdCluster, EtcdOptions};
-use trireme_tests::harness::{PATIENCE, wait_until};
-use trireme_tests::linear::faults::Fault;
-use trireme_tests::linear::regressions::Regression;
-use trireme_tests::linear::work::Work;
-use trireme_tests::linear::{RunOptions, run, targets};
+use trireme_engine::faults::Planted;
+use trireme_tests::{
+    harness::{
+        PATIENCE,
+        etcd::{EtcdCluster, EtcdOptions},
+        wait_until,
+    },
+    linear::{RunOptions, faults::Fault, regressions::Regression, run, targets, work::Work},
+};
 
 use crate::planted::Findings;
 

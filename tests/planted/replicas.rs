@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use trireme_store::{MemberNode, OpenError, Planted, Store};
+use trireme_engine::faults::Planted;
+use trireme_store::{MemberNode, OpenError, Store};
 use trireme_tests::linear::members::Members;
 
-use crate::planted::Findings;
-use crate::planted::support::{Cluster, Setup, put, write};
+use crate::planted::{
+    Findings,
+    support::{Cluster, Setup, put, write},
+};
 
 async fn start(servers: u64, planted: Option<Planted>) -> Cluster {
     let setup = Setup {

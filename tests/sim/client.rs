@@ -12,7 +12,7 @@ use std::{
 };
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
-use trireme_store::kv::{Consistency, Kv, KvError, Leadership, Leases, Txn};
+use trireme_kv::{Consistency, Kv, KvError, Leadership, Leases, Txn};
 
 use super::{convert, server::Access, world::Outside};
 use crate::linear::{
@@ -225,9 +225,9 @@ pub async fn send(
     patience: Duration,
 ) -> Result<(i64, Answer), Failure> {
     let (store, asked) = (access.store.clone(), op.clone());
-    let task = access
-        .handle
-        .spawn(async move { carry_out(&*store, &asked, fence).await });
+    let task = access.handle.spawn(trireme_task::boxed(
+        async move { carry_out(&*store, &asked, fence).await },
+    ));
     let abort = task.abort_handle();
     match tokio::time::timeout(patience, task).await {
         Ok(Ok(Ok(answer))) => Ok(answer),
@@ -318,9 +318,9 @@ async fn read_past(shared: &Shared, access: &Access, record: &mut ClientRecord, 
     request.revision = asked;
     let invoked = shared.outside.moment();
     let store = access.store.clone();
-    let task = access
-        .handle
-        .spawn(async move { store.range(request, consistency).await });
+    let task = access.handle.spawn(trireme_task::boxed(
+        async move { store.range(request, consistency).await },
+    ));
     match tokio::time::timeout(REQUEST_TIMEOUT, task).await {
         Ok(Ok(Ok(response))) => {
             record.past_reads.push(PastRead {
@@ -345,7 +345,9 @@ async fn keep_alive(shared: &Shared, access: &Access, record: &mut ClientRecord)
     };
     let invoked = shared.outside.moment();
     let (store, lease) = (access.store.clone(), term.lease);
-    let task = access.handle.spawn(async move { store.keep_alive(lease).await });
+    let task = access
+        .handle
+        .spawn(trireme_task::boxed(async move { store.keep_alive(lease).await }));
     let sent = tokio::time::timeout(REQUEST_TIMEOUT, task).await;
     shared.outside.note(|| {
         format!(

@@ -1,6 +1,6 @@
 //! Converts between the model's types and the store's.
 
-use trireme_store::kv::{
+use trireme_kv::{
     Compare, CompareResult, CompareTarget, EventKind, KeyRange, KeyValue, Op, OpResponse, RangeRequest, RangeResponse,
     Txn,
 };
@@ -110,7 +110,7 @@ pub(super) fn answer(response: &OpResponse) -> Option<model::KeyAnswer> {
     })
 }
 
-pub(super) fn event(event: &trireme_store::kv::Event) -> model::Event {
+pub(super) fn event(event: &trireme_kv::Event) -> model::Event {
     model::Event {
         kv: key_value(&event.kv),
         deleted: event.kind == EventKind::Delete,

@@ -196,7 +196,9 @@ impl Nemesis {
             Fault::Shutdown => {
                 if let Some(access) = world.outside.access(victim) {
                     let store = access.store;
-                    access.handle.spawn(async move { store.shutdown().await });
+                    access
+                        .handle
+                        .spawn(trireme_task::boxed(async move { store.shutdown().await }));
                 }
                 self.plan(until, Mend::EndAndRestart(victim));
             }

@@ -14,15 +14,17 @@ use tokio::{
     sync::mpsc,
     time::{Instant, timeout, timeout_at},
 };
-use trireme_control_plane::{
-    admission::{Decoded, Validation},
-    auth::{Peer, RawRequest, RequestPermit, Verb},
+use trireme_auth::{Peer, RawRequest, RequestPermit, Verb};
+use trireme_base::{
     environment::{Clock, Entropy, Environment},
-    pki::Subject,
-    registry::{DeleteOptions, Propagation, ReadFrom, Registry, Selection, Stored, WatchChange, WatchRequest},
     status::{ApiError, Reason},
 };
+use trireme_pki::Subject;
 use trireme_proto::v1::{Encoding, ResourceRef};
+use trireme_registry::{
+    DeleteOptions, Propagation, ReadFrom, Registry, Selection, Stored, WatchChange, WatchRequest,
+    admission::{Decoded, Validation},
+};
 
 use super::{client::Shared, server::Access};
 use crate::linear::history::Micros;
@@ -248,9 +250,9 @@ pub async fn run_objects(shared: Arc<Shared>, client: usize) -> ObjectRecord {
 async fn request(shared: &Shared, access: &Access, name: String, asked: Asked, token: String) -> ObjectCall {
     let invoked = shared.outside.moment();
     let (registry, sent) = (access.registry.clone(), (name.clone(), asked.clone(), token.clone()));
-    let task = access
-        .handle
-        .spawn(async move { carry_out(&registry, &sent.0, &sent.1, &sent.2).await });
+    let task = access.handle.spawn(trireme_task::boxed(async move {
+        carry_out(&registry, &sent.0, &sent.1, &sent.2).await
+    }));
     let answer = timeout(REQUEST_TIMEOUT, task).await;
     let returned = shared.outside.moment();
     let told = match answer {
@@ -303,7 +305,7 @@ async fn watch(access: &Access, start: i64, until: Instant) -> ObjectWatchRecord
     };
     let (sender, mut changes) = mpsc::channel(1);
     let registry = access.registry.clone();
-    access.handle.spawn(async move {
+    access.handle.spawn(trireme_task::boxed(async move {
         let follow = async {
             let permit = permit(Verb::Watch, "")?;
             let info = permit.request_info().ok_or_else(no_request)?;
@@ -324,7 +326,7 @@ async fn watch(access: &Access, start: i64, until: Instant) -> ObjectWatchRecord
         };
         // The reason for its end does not matter. Its events are checked.
         let _ = follow.await;
-    });
+    }));
     while let Ok(Some(change)) = timeout_at(until, changes.recv()).await {
         let (change, stored) = match change {
             WatchChange::Added(stored) => (Change::Added, stored),

@@ -9,11 +9,9 @@ use std::{
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::task::JoinHandle;
-use trireme_store::{
-    Sizes, Timings,
-    kv::{Consistency, KeyRange, KeyValue, Kv, RangeRequest},
-    sim::{Committed, simulate_on_this_thread},
-};
+use trireme_engine::simulation::simulate_on_this_thread;
+use trireme_kv::{Consistency, KeyRange, KeyValue, Kv, RangeRequest};
+use trireme_store::{Sizes, Timings, sim::Committed};
 
 use super::{
     client::{ClientRecord, Failure, Shared, run_client, send},
@@ -60,8 +58,8 @@ pub struct Options {
     /// Keep the text of the trace.
     pub keep_trace: bool,
     /// Bug to switch on in every server.
-    #[cfg(feature = "faults")]
-    pub planted: Option<trireme_store::Planted>,
+    #[cfg(any(debug_assertions, feature = "faults"))]
+    pub planted: Option<trireme_engine::faults::Planted>,
 }
 
 /// Result of a run.
@@ -147,7 +145,7 @@ pub fn run(options: &Options) -> anyhow::Result<Report> {
 
 /// Returns the timings and sizes of a run.
 #[cfg_attr(
-    not(feature = "faults"),
+    not(any(debug_assertions, feature = "faults")),
     expect(unused_variables, reason = "only bugs are asked for")
 )]
 fn setup(options: &Options, random: &mut SmallRng) -> Setup {
@@ -170,7 +168,7 @@ fn setup(options: &Options, random: &mut SmallRng) -> Setup {
             ..Sizes::default()
         },
         flush_one_in: random.random_range(5..60),
-        #[cfg(feature = "faults")]
+        #[cfg(any(debug_assertions, feature = "faults"))]
         planted: options.planted,
     }
 }
@@ -297,19 +295,22 @@ impl Run {
                 let access = outside.access(first).ok_or("the first server is gone")?;
                 let (machine, starting) = (outside.next_machine(), outside.clone());
                 let store = access.store.clone();
-                let join = access.handle.spawn(async move {
+                let join = access.handle.spawn(trireme_task::boxed(async move {
                     let id = store.allocate_server_id().await?;
                     store.add_learner(id, node(machine)).await?;
                     starting.order(Order::Start(machine, id));
                     store.promote(id).await
-                });
+                }));
                 join.await
                     .map_err(|_| "the first server is gone")?
                     .map_err(|_| "a server cannot join")?;
             }
             let access = outside.access(first).ok_or("the first server is gone")?;
             let registry = access.registry.clone();
-            let filled = access.handle.spawn(async move { registry.bootstrap().await }).await;
+            let filled = access
+                .handle
+                .spawn(trireme_task::boxed(async move { registry.bootstrap().await }))
+                .await;
             filled
                 .map_err(|_| "the first server is gone")?
                 .map_err(|_| "the first objects cannot be made")
@@ -437,9 +438,11 @@ impl Run {
         let Some(machines) = self.members() else { return };
         let mut last = 0;
         for (place, machine) in machines.iter().copied().enumerate() {
-            let write = self
-                .world
-                .spawn(last_requests(shared.clone(), machine, CLIENTS + place));
+            let write = self.world.spawn(trireme_task::boxed(last_requests(
+                shared.clone(),
+                machine,
+                CLIENTS + place,
+            )));
             match self.finish("a write after the faults", write) {
                 Some(Ok(calls)) => {
                     for call in &calls {

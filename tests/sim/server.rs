@@ -22,9 +22,10 @@ use tokio::{
     runtime::{Builder, Handle, RngSeed, Runtime},
     sync::mpsc,
 };
-use trireme_control_plane::registry::Registry;
+use trireme_kv::space::DiskSpaceLimits;
+use trireme_registry::Registry;
 use trireme_store::{
-    DiskSpaceLimits, Sizes, Store, StoreConfig, Timings,
+    Sizes, Store, StoreConfig, Timings,
     sim::{Machine, SyncTime},
 };
 
@@ -51,8 +52,8 @@ pub struct Setup {
     /// Average number of writes between two spontaneous flushes of the state.
     pub flush_one_in: u32,
     /// Bug in every server.
-    #[cfg(feature = "faults")]
-    pub planted: Option<trireme_store::Planted>,
+    #[cfg(any(debug_assertions, feature = "faults"))]
+    pub planted: Option<trireme_engine::faults::Planted>,
 }
 
 /// A machine.
@@ -149,7 +150,7 @@ impl Server {
             low_bytes: 0,
             critical_bytes: 0,
         };
-        #[cfg(feature = "faults")]
+        #[cfg(any(debug_assertions, feature = "faults"))]
         {
             config.planted = self.setup.planted;
         }
@@ -177,7 +178,7 @@ impl Server {
         let chance = self.random.random();
         let config = self.config();
         let hardware = self.hardware.clone();
-        runtime.spawn(async move {
+        runtime.spawn(trireme_task::boxed(async move {
             let store = if first {
                 Store::bootstrap_simulated(&hardware, config, connector).await
             } else {
@@ -185,12 +186,12 @@ impl Server {
             };
             let open = store.map_err(|error| format!("{error:?}")).map(|store| {
                 let store = Arc::new(store);
-                tokio::spawn(serve(store.clone(), accepted));
+                trireme_task::spawn(serve(store.clone(), accepted));
                 let registry = Registry::start(store.clone(), environment(chance));
                 Open { store, registry }
             });
             *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(open);
-        });
+        }));
         self.running = Some(Running {
             runtime,
             opened,
@@ -298,7 +299,7 @@ async fn serve(store: Arc<Store>, mut accepted: mpsc::UnboundedReceiver<SimStrea
     http.http2().timer(TokioTimer::new()).auto_date_header(false);
     while let Some(stream) = accepted.recv().await {
         let (http, service) = (http.clone(), TowerToHyperService::new(service.clone()));
-        tokio::spawn(async move {
+        trireme_task::spawn(async move {
             // The peer reconnects after an error.
             let _ = http.serve_connection(TokioIo::new(stream), service).await;
         });

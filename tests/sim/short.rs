@@ -2,9 +2,6 @@
 
 use std::process::{Command, Output};
 
-/// Number of seeds in the short run.
-const SEEDS: &str = "16";
-
 fn sim(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_soak"))
         .arg("sim")
@@ -15,7 +12,16 @@ fn sim(arguments: &[&str]) -> Output {
 
 #[test]
 fn promises_are_kept_whatever_goes_wrong() {
-    let output = sim(&["--seeds", SEEDS, "--first", "1", "--fault-seconds", "6"]);
+    passes("1", "4");
+}
+
+#[test]
+fn promises_are_kept_with_more_seeds() {
+    passes("5", "12");
+}
+
+fn passes(first: &str, seeds: &str) {
+    let output = sim(&["--seeds", seeds, "--first", first, "--fault-seconds", "6"]);
     let told = String::from_utf8_lossy(&output.stdout);
     assert!(
         output.status.success(),
@@ -26,7 +32,7 @@ fn promises_are_kept_whatever_goes_wrong() {
 }
 
 /// Planted bugs that the simulation must find, with the check for each.
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 const PLANTED: [(&str, &str); 6] = [
     ("ack-before-fsync", "log agreement"),
     ("ack-before-replication", "log agreement"),
@@ -36,10 +42,10 @@ const PLANTED: [(&str, &str); 6] = [
     ("snapshot-newer-than-metadata", "liveness"),
 ];
 /// Maximum number of seeds until a planted bug must be found.
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 const PLANTED_SEEDS_MAX: u64 = 64;
 
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 #[test]
 fn planted_bugs_are_found() {
     for (bug, check) in PLANTED {

@@ -7,7 +7,8 @@ use std::{
 };
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
-use trireme_store::{MembershipError, Store, kv::Kv};
+use trireme_kv::Kv;
+use trireme_store::{MembershipError, Store};
 
 use super::{client::Shared, net::MachineId, server::Access, stream::node, watcher::Goal, world::Order};
 
@@ -41,7 +42,9 @@ pub async fn compact_now_and_then(shared: Arc<Shared>, goal: Arc<Goal>) {
         // The compaction may be executed even if the request fails.
         shared.compacted_at(revision);
         let store = access.store.clone();
-        let asked = access.handle.spawn(async move { store.compact(revision).await });
+        let asked = access
+            .handle
+            .spawn(trireme_task::boxed(async move { store.compact(revision).await }));
         let compacted = tokio::time::timeout(TIMEOUT, asked).await;
         shared
             .outside
@@ -97,7 +100,7 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T, MembershipError>> + Send + 'static,
 {
-    let task = access.handle.spawn(change(access.store.clone()));
+    let task = access.handle.spawn(trireme_task::boxed(change(access.store.clone())));
     match tokio::time::timeout(CHANGE_TIMEOUT, task).await {
         Ok(Ok(changed)) => changed.map_err(|error| error.to_string()),
         Ok(Err(_)) => Err("the server is gone".to_owned()),

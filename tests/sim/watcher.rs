@@ -15,7 +15,7 @@ use tokio::{
     sync::mpsc,
     time::{Instant, timeout_at},
 };
-use trireme_store::kv::{Kv, KvError, WatchBatch, WatchRequest};
+use trireme_kv::{Kv, KvError, WatchBatch, WatchRequest};
 
 use super::{client::Shared, convert, server::Access};
 use crate::{
@@ -80,7 +80,7 @@ impl Running {
                 start_revision: watch.start,
             },
         );
-        access.handle.spawn(async move {
+        access.handle.spawn(trireme_task::boxed(async move {
             // Nothing can happen between these two calls, because the server has one thread.
             let revision = store.applied_revision();
             let mut watcher = match store.watch(request).await {
@@ -99,7 +99,7 @@ impl Running {
                     return;
                 }
             }
-        });
+        }));
         let revision = creation.await.ok()?;
         watch.messages.push(message(revision, Body::Created));
         let mut running = Self::of(batches, watch);

@@ -160,7 +160,7 @@ impl World {
         &self,
         client: impl Future<Output = T> + Send + 'static,
     ) -> tokio::task::JoinHandle<T> {
-        self.clients.spawn(client)
+        self.clients.spawn(trireme_task::boxed(client))
     }
 
     /// Runs one step of a millisecond.

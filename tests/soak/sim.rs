@@ -42,9 +42,9 @@ pub(crate) struct Arguments {
     #[arg(long)]
     jobs: Option<usize>,
     /// Bug to switch on in all servers
-    #[cfg(feature = "faults")]
+    #[cfg(any(debug_assertions, feature = "faults"))]
     #[arg(long, value_name = "BUG")]
-    plant: Option<trireme_store::Planted>,
+    plant: Option<trireme_engine::faults::Planted>,
     /// File for the trace of the run
     #[arg(long, requires = "seed")]
     trace: Option<PathBuf>,
@@ -75,7 +75,7 @@ fn one(arguments: &Arguments, seed: u64) -> Result<ExitCode> {
         seed,
         faults_ms: arguments.fault_seconds * 1_000,
         keep_trace: arguments.trace.is_some(),
-        #[cfg(feature = "faults")]
+        #[cfg(any(debug_assertions, feature = "faults"))]
         planted: arguments.plant,
     })?;
     if let (Some(path), Some(text)) = (&arguments.trace, &report.text) {
@@ -104,12 +104,12 @@ fn again(arguments: &Arguments, seed: u64) -> String {
 }
 
 /// Returns the arguments that switch on the bug.
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 fn planting(arguments: &Arguments) -> Vec<&'static str> {
     arguments.plant.map_or(Vec::new(), |bug| vec!["--plant", bug.name()])
 }
 
-#[cfg(not(feature = "faults"))]
+#[cfg(not(any(debug_assertions, feature = "faults")))]
 fn planting(_: &Arguments) -> Vec<&'static str> {
     Vec::new()
 }

@@ -8,20 +8,21 @@ use std::time::Duration;
 use anyhow::{Context, Error, Result};
 use clap::{Args, ValueEnum};
 use tokio_util::sync::CancellationToken;
-use trireme_node_agent::{
-    AgentConfig, AgentError, EvictionThresholds, NetworkPlugin, Reserved, RuntimeChoice, ShutdownGrace, StaticPods,
-};
+use trireme_cli_runtime::daemon::Daemon;
+use trireme_cli_runtime::error_id::ErrorId;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::input::static_pod;
+use trireme_cli_runtime::{duration, limits};
+use trireme_kubectl::taint::parse_taint;
+use trireme_node_agent::{AgentConfig, AgentError, NetworkPlugin, RuntimeChoice, ShutdownGrace, StaticPods};
+use trireme_pod::allocatable::Reserved;
+use trireme_pod::pressure::EvictionThresholds;
 
 use crate::command::server::{default_name, parse_token, stop_on_signal};
-use crate::command::taint::parse_taint;
-use crate::config_file::Daemon;
 use crate::config_file::flags::FileFlags;
 use crate::config_watch::{restart_on_change, start_again};
-use crate::error_id::ErrorId;
-use crate::exit::{Exit, Failure};
-use crate::input::static_pod;
 use crate::launch::{Launch, Probe};
-use crate::{config_file, duration, limits, notify};
+use crate::{config_file, notify};
 
 /// Runtime that runs the pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]

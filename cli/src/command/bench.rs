@@ -6,14 +6,15 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use trireme_cli_runtime::exit::Failure;
+use trireme_cli_runtime::input::pair;
+use trireme_cli_runtime::limits::HOLLOW_PROGRESS_PERIOD;
+use trireme_cli_runtime::tell;
 use trireme_node_agent::{HollowConfig, run_hollow};
 use trireme_proto::api::meta::v1::Quantity;
 
 use crate::command::agent::explain;
 use crate::command::server::{parse_token, stop_on_signal};
-use crate::exit::Failure;
-use crate::input::pair;
-use crate::limits::HOLLOW_PROGRESS_PERIOD;
 use crate::open_files;
 
 /// Flags of `bench`.

@@ -15,7 +15,12 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use trireme_cli_runtime::exit::{Exit, Failure, between_steps};
+use trireme_cli_runtime::output::table::Table;
+use trireme_cli_runtime::output::{Format, OutputArgs, print, say, warn};
+use trireme_cli_runtime::session::Session;
 use trireme_client::{ClientError, Link, NoQuorum};
+use trireme_kubectl::token::create_token;
 use trireme_proto::v1::cluster_client::ClusterClient;
 use trireme_proto::v1::{
     Alarm, ClearAlarmRequest, JoinRole, Member, PriorityLevelUse, RemoveMemberRequest, StatusResponse,
@@ -23,11 +28,6 @@ use trireme_proto::v1::{
 };
 
 pub(crate) use self::backup::save as download_backup;
-use crate::command::token::create_token;
-use crate::exit::{Exit, Failure, between_steps};
-use crate::output::table::Table;
-use crate::output::{Format, OutputArgs, print, say, warn};
-use crate::session::Session;
 
 /// Flags of `cluster`.
 #[derive(Debug, Args)]
@@ -368,7 +368,7 @@ fn show(status: &StatusResponse, format: &Format, whole: bool) -> Result<()> {
             }
             print(&table.render(true))
         }
-        other => crate::output::show(other, || to_json(status), String::new),
+        other => trireme_cli_runtime::output::show(other, || to_json(status), String::new),
     }
 }
 
@@ -507,8 +507,9 @@ fn to_json(status: &StatusResponse) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use expect_test::expect;
+
+    use super::*;
 
     fn member(id: u64, name: &str, role: &str) -> Member {
         Member {

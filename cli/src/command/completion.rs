@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 use clap::{Args, CommandFactory, ValueEnum};
+use trireme_cli_runtime::output::print;
+use trireme_cli_runtime::session::ConnectArgs;
 
 use crate::args::Cli;
 use crate::complete::{Candidate, analyse, candidates, split};
-use crate::output::print;
-use crate::session::ConnectArgs;
 
 /// A shell with completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

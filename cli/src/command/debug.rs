@@ -1,24 +1,23 @@
 //! `debug` command: starts tools in a pod, explains its connections, and reads the files of a stopped server and backups.
 
-mod copy;
 mod network;
-mod pod;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Error, Result};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use trireme_control_plane::offline::{
-    self, ArchiveReport, LogFilter, LogRecord, LogSummary, OfflineError, PrefixUse, ServerFiles, StateSummary,
-};
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::output::table::{Table, harmless};
+use trireme_cli_runtime::output::{OutputArgs, show};
+use trireme_cli_runtime::session::Session;
+use trireme_control_plane::offline;
 use trireme_proto::yaml;
+use trireme_store::offline::{
+    ArchiveReport, LogFilter, LogRecord, LogSummary, OfflineError, PrefixUse, ServerFiles, StateSummary,
+};
 
 pub(super) use self::network::explain_connection;
-use crate::exit::{Exit, Failure};
-use crate::output::table::{Table, harmless};
-use crate::output::{OutputArgs, show};
-use crate::session::Session;
 
 /// Flags of `debug`.
 #[derive(Debug, Args)]
@@ -38,7 +37,7 @@ pub(crate) struct DebugArgs {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Add a container with tools to a running pod
-    Pod(pod::PodArgs),
+    Pod(trireme_kubectl::debug::PodArgs),
     /// Explain which way a pod's connection takes: name, service, endpoints and network policies
     Network(network::NetworkArgs),
     /// Show the entries of a stopped server's Raft log
@@ -134,7 +133,7 @@ pub(crate) fn run_offline(args: &DebugArgs) -> Result<()> {
 /// Runs a verb that asks the cluster.
 pub(crate) async fn run(args: DebugArgs, session: &Session) -> Result<()> {
     match args.verb {
-        Verb::Pod(args) => pod::run(&args, session).await,
+        Verb::Pod(args) => trireme_kubectl::debug::run(&args, session).await,
         Verb::Network(args) => network::run(&args, session).await,
         Verb::Log(_) | Verb::State(_) | Verb::Snapshot(_) => unreachable!("is_offline() is true"),
     }
@@ -215,7 +214,9 @@ fn snapshot(args: &SnapshotArgs) -> Result<()> {
     } else {
         vec![args.path.clone()]
     };
-    let reports = paths.iter().map(|path| offline::check_archive(path).map_err(explain));
+    let reports = paths
+        .iter()
+        .map(|path| trireme_store::offline::check_archive(path).map_err(explain));
     let reports: Vec<ArchiveReport> = reports.collect::<Result<_>>()?;
     show(
         &args.output.format(),

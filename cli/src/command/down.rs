@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::session::DEFAULT_DATA_DIR;
 
-use crate::exit::{Exit, Failure};
 use crate::local::down::down;
 use crate::local::layout::Layout;
-use crate::local::up::DEFAULT_DATA_DIR;
 
 /// Flags of `down`.
 #[derive(Debug, Args)]

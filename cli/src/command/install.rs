@@ -5,15 +5,18 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use trireme_cli_runtime::daemon::Daemon;
+use trireme_cli_runtime::error_id::ErrorId;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::output::{print, say, warn};
+use trireme_cli_runtime::session::{ConnectArgs, Session};
+use trireme_kubectl::token::create_token;
 use trireme_proto::v1::JoinRole;
 
 use crate::command::agent::AgentArgs;
 use crate::command::server::ServerArgs;
-use crate::command::token::create_token;
 use crate::config_file::flags::{failure_in, parse_alone};
-use crate::config_file::{ConfigFile, DEFAULT_PATH, Daemon, Settings};
-use crate::error_id::ErrorId;
-use crate::exit::{Exit, Failure};
+use crate::config_file::{ConfigFile, DEFAULT_PATH, Settings};
 use crate::install::advice::{Invitation, after_server, without_systemd};
 use crate::install::checks::{self, Finding, Verdict};
 use crate::install::given::Given;
@@ -23,8 +26,6 @@ use crate::install::target::Target;
 use crate::install::unit::{PACKAGED_UNITS, UNITS, unit};
 use crate::install::{machine, service};
 use crate::local::progress::Progress;
-use crate::output::{print, say, warn};
-use crate::session::{ConnectArgs, Session};
 
 /// Mode of files that can contain a token.
 const SECRET_MODE: u32 = 0o600;

@@ -1,73 +1,29 @@
 //! Commands, one file each.
 
 pub(crate) mod agent;
-pub(crate) mod api_resources;
-pub(crate) mod apply;
-pub(crate) mod attach;
-pub(crate) mod audit;
-pub(crate) mod auth;
-pub(crate) mod autoscale;
 pub(crate) mod bench;
-pub(crate) mod certificate;
 pub(crate) mod cluster;
-pub(crate) mod cluster_info;
 pub(crate) mod completion;
-pub(crate) mod config;
-pub(crate) mod cordon;
-pub(crate) mod cp;
-pub(crate) mod create;
+mod config_check;
 pub(crate) mod debug;
-pub(crate) mod delete;
-pub(crate) mod describe;
-pub(crate) mod diff;
 pub(crate) mod down;
-pub(crate) mod drain;
-pub(crate) mod edit;
-pub(crate) mod errors;
-pub(crate) mod events;
-pub(crate) mod exec;
-pub(crate) mod explain;
-pub(crate) mod expose;
 pub(crate) mod gameday;
-pub(crate) mod get;
-pub(crate) mod history;
 pub(crate) mod image;
 pub(crate) mod install;
-pub(crate) mod kustomize;
-pub(crate) mod label;
-pub(crate) mod logs;
 pub(crate) mod options;
 pub(crate) mod package;
-pub(crate) mod patch;
-pub(crate) mod plan;
 pub(crate) mod plugin;
-pub(crate) mod port_forward;
-pub(crate) mod proxy;
-pub(crate) mod replace;
-pub(crate) mod rollout;
-pub(crate) mod run;
-pub(crate) mod scale;
 pub(crate) mod server;
-pub(crate) mod set;
 pub(crate) mod shim;
-pub(crate) mod taint;
-pub(crate) mod token;
-pub(crate) mod top;
-pub(crate) mod tree;
-pub(crate) mod ui;
-pub(crate) mod undo;
 pub(crate) mod uninstall;
 pub(crate) mod up;
-pub(crate) mod version;
-pub(crate) mod wait;
-pub(crate) mod why;
 
 use anyhow::{Context, Result};
-use trireme_logic::apply::{APPLIER, CLIENT_SIDE_APPLIER};
+use trireme_admission::apply::{APPLIER, CLIENT_SIDE_APPLIER};
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::session::{ConnectArgs, Session};
 
 use crate::args::{Cli, Command};
-use crate::exit::{Exit, Failure};
-use crate::session::{ConnectArgs, Session};
 
 /// Runs one command. Servers and agents get a multi-threaded runtime, other commands a single-threaded one.
 pub(crate) fn run(cli: Cli) -> Result<()> {
@@ -76,13 +32,13 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Server(args) => return server::run(*args, cli.from_file),
         Command::Agent(args) => return agent::run(*args, cli.from_file),
         Command::Completion(args) => return completion::run(&args),
-        Command::Kustomize(args) => return kustomize::run(&args),
+        Command::Kustomize(args) => return trireme_kubectl::kustomize::run(&args),
         Command::Plugin(args) => return plugin::run(&args),
-        Command::Errors(args) => return errors::run(&args),
+        Command::Errors(args) => return trireme_kubectl::errors::run(&args),
         Command::Options(_) => return options::run(),
         Command::Package(args) => return package::run(&args),
-        Command::Config(args) => return config::run(args, &cli.connect),
-        Command::Use(args) => return config::run_use(&args, &cli.connect),
+        Command::Config(args) => return trireme_kubectl::config::run(args, &cli.connect, config_check::run),
+        Command::Use(args) => return trireme_kubectl::config::run_use(&args, &cli.connect),
         Command::Debug(args) if args.is_offline() => return debug::run_offline(&args),
         _ => {}
     }
@@ -119,10 +75,10 @@ async fn verb(cli: Cli) -> Result<()> {
         Command::Down(args) => down::run(args).await,
         Command::Install(args) => install::run(args).await,
         Command::Uninstall(args) => uninstall::run(args).await,
-        Command::Version(args) => return version::run(args, &cli.connect).await,
+        Command::Version(args) => return trireme_kubectl::version::run(args, &cli.connect).await,
         Command::Image(args) => image::run(args, &cli.connect).await,
         Command::Complete(args) => completion::complete(args, &cli.connect).await,
-        Command::Auth(args) => auth::run(args, &cli.connect).await,
+        Command::Auth(args) => trireme_kubectl::auth::run(args, &cli.connect).await,
         Command::Bench(args) => bench::run(args).await,
         command => with_cluster(command, &cli.connect).await,
     }
@@ -153,52 +109,56 @@ fn field_manager(command: &Command) -> &'static str {
 async fn with_cluster(command: Command, connect: &ConnectArgs) -> Result<()> {
     let session = Session::open(connect)?.managed_by(field_manager(&command));
     match command {
-        Command::Get(args) => get::run(args, &session).await,
-        Command::Describe(args) => describe::run(args, &session).await,
-        Command::Apply(args) => apply::run(args, &session).await,
-        Command::Plan(args) => plan::run(args, &session).await,
-        Command::Create(args) => create::run(args, &session).await,
-        Command::Run(args) => run::run(*args, &session).await,
-        Command::Expose(args) => expose::run(args, &session).await,
-        Command::Diff(args) => diff::run(args, &session).await,
-        Command::Replace(args) => replace::run(args, &session).await,
-        Command::Patch(args) => patch::run(args, &session).await,
-        Command::Set(args) => set::run(args, &session).await,
-        Command::Autoscale(args) => autoscale::run(args, &session).await,
-        Command::ApiVersions(_) => cluster_info::versions(&session).await,
-        Command::ClusterInfo(args) => cluster_info::run(&args, &session).await,
-        Command::Delete(args) => delete::run(args, &session).await,
-        Command::History(args) => history::run(args, &session).await,
-        Command::Undo(args) => undo::run(args, &session).await,
-        Command::Edit(args) => edit::run(args, &session).await,
-        Command::Scale(args) => scale::run(args, &session).await,
-        Command::Rollout(args) => rollout::run(args, &session).await,
-        Command::Logs(args) => logs::run(args, &session).await,
-        Command::Exec(args) => exec::run(args, &session).await,
-        Command::Attach(args) => attach::run(args, &session).await,
-        Command::PortForward(args) => port_forward::run(args, &session).await,
-        Command::Proxy(args) => proxy::run(args, &session).await,
-        Command::Ui(args) => ui::run(args, &session).await,
-        Command::Cp(args) => cp::run(args, &session).await,
-        Command::Wait(args) => wait::run(args, &session).await,
-        Command::Why(args) => why::run(args, &session).await,
-        Command::Tree(args) => tree::run(args, &session).await,
-        Command::WhoCan(args) => auth::who_can(&args.question, &session).await,
-        Command::Audit(args) => audit::run(args, &session).await,
-        Command::Certificate(args) => certificate::run(args, &session).await,
-        Command::Cordon(args) => cordon::run(args, true, &session).await,
-        Command::Uncordon(args) => cordon::run(args, false, &session).await,
-        Command::Drain(args) => drain::run(args, &session).await,
-        Command::Taint(args) => taint::run(args, &session).await,
-        Command::Label(args) => label::run(args, label::Field::Labels, &session).await,
-        Command::Annotate(args) => label::run(args, label::Field::Annotations, &session).await,
-        Command::Events(args) => events::run(args, &session).await,
-        Command::Top(args) => top::run(args, &session).await,
-        Command::Explain(args) => explain::run(args, &session).await,
-        Command::ApiResources(args) => api_resources::run(args, &session).await,
+        Command::Get(args) => trireme_kubectl::get::run(args, &session).await,
+        Command::Describe(args) => trireme_kubectl::describe::run(args, &session).await,
+        Command::Apply(args) => trireme_kubectl::apply::run(args, &session).await,
+        Command::Plan(args) => trireme_kubectl::plan::run(args, &session).await,
+        Command::Create(args) => trireme_kubectl::create::run(args, &session).await,
+        Command::Run(args) => trireme_kubectl::run::run(*args, &session).await,
+        Command::Expose(args) => trireme_kubectl::expose::run(args, &session).await,
+        Command::Diff(args) => trireme_kubectl::diff::run(args, &session).await,
+        Command::Replace(args) => trireme_kubectl::replace::run(args, &session).await,
+        Command::Patch(args) => trireme_kubectl::patch::run(args, &session).await,
+        Command::Set(args) => trireme_kubectl::set::run(args, &session).await,
+        Command::Autoscale(args) => trireme_kubectl::autoscale::run(args, &session).await,
+        Command::ApiVersions(_) => trireme_kubectl::cluster_info::versions(&session).await,
+        Command::ClusterInfo(args) => trireme_kubectl::cluster_info::run(&args, &session).await,
+        Command::Delete(args) => trireme_kubectl::delete::run(args, &session).await,
+        Command::History(args) => trireme_kubectl::history::run(args, &session).await,
+        Command::Undo(args) => trireme_kubectl::undo::run(args, &session).await,
+        Command::Edit(args) => trireme_kubectl::edit::run(args, &session).await,
+        Command::Scale(args) => trireme_kubectl::scale::run(args, &session).await,
+        Command::Rollout(args) => trireme_kubectl::rollout::run(args, &session).await,
+        Command::Logs(args) => trireme_kubectl::logs::run(args, &session).await,
+        Command::Exec(args) => trireme_kubectl::exec::run(args, &session).await,
+        Command::Attach(args) => trireme_kubectl::attach::run(args, &session).await,
+        Command::PortForward(args) => trireme_kubectl::port_forward::run(args, &session).await,
+        Command::Proxy(args) => trireme_kubectl::proxy::run(args, &session).await,
+        Command::Ui(args) => trireme_kubectl::ui::run(args, &session).await,
+        Command::Cp(args) => trireme_kubectl::cp::run(args, &session).await,
+        Command::Wait(args) => trireme_kubectl::wait::run(args, &session).await,
+        Command::Why(args) => trireme_kubectl::why::run(args, &session).await,
+        Command::Tree(args) => trireme_kubectl::tree::run(args, &session).await,
+        Command::WhoCan(args) => trireme_kubectl::auth::who_can(&args.question, &session).await,
+        Command::Audit(args) => trireme_kubectl::audit::run(args, &session).await,
+        Command::Certificate(args) => trireme_kubectl::certificate::run(args, &session).await,
+        Command::Cordon(args) => trireme_kubectl::cordon::run(args, true, &session).await,
+        Command::Uncordon(args) => trireme_kubectl::cordon::run(args, false, &session).await,
+        Command::Drain(args) => trireme_kubectl::drain::run(args, &session).await,
+        Command::Taint(args) => trireme_kubectl::taint::run(args, &session).await,
+        Command::Label(args) => {
+            trireme_kubectl::label::run(args, trireme_kubectl::label::Field::Labels, &session).await
+        }
+        Command::Annotate(args) => {
+            trireme_kubectl::label::run(args, trireme_kubectl::label::Field::Annotations, &session).await
+        }
+        Command::Events(args) => trireme_kubectl::events::run(args, &session).await,
+        Command::Top(args) => trireme_kubectl::top::run(args, &session).await,
+        Command::Explain(args) => trireme_kubectl::explain::run(args, &session).await,
+        Command::ApiResources(args) => trireme_kubectl::api_resources::run(args, &session).await,
         Command::Cluster(args) => cluster::run(args, &session).await,
         Command::Gameday(args) => gameday::run(args, &session).await,
-        Command::Token(args) => token::run(args, &session).await,
+        Command::Token(args) => trireme_kubectl::token::run(args, &session).await,
         Command::Debug(args) => debug::run(args, &session).await,
         Command::Up(_)
         | Command::Down(_)

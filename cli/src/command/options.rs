@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 use clap::{Args, Command};
+use trireme_cli_runtime::output::print;
+use trireme_cli_runtime::session::ConnectArgs;
 
 use crate::habits::OF_CONNECTION;
 use crate::logging::LogArgs;
-use crate::output::print;
-use crate::session::ConnectArgs;
 
 /// Flags of `options`.
 #[derive(Debug, Args)]

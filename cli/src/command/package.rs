@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::{Args, CommandFactory};
+use trireme_cli_runtime::daemon::Daemon;
 
 use crate::args::Cli;
 use crate::command::completion::{BASH, FISH, ZSH};
-use crate::config_file::Daemon;
 use crate::install::target::Target;
 use crate::install::unit::{PACKAGED_UNITS, unit};
 

@@ -4,10 +4,10 @@ use std::collections::HashSet;
 
 use anyhow::Result;
 use clap::{Args, CommandFactory, Subcommand};
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::output::{say, warn};
 
 use crate::args::Cli;
-use crate::exit::{Exit, Failure};
-use crate::output::{say, warn};
 use crate::plugins;
 
 /// Flags of `plugin`.

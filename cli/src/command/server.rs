@@ -9,23 +9,28 @@ use anyhow::{Context, Error, Result};
 use clap::Args;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use trireme_admission::network_settings::NetworkSettings;
+use trireme_auth::AuthenticationConfig;
+use trireme_base::limits::LOOP_EVENTS_PER_SECOND;
+use trireme_base::settings::{ClusterSettings, Setting};
+use trireme_cli_runtime::daemon::Daemon;
+use trireme_cli_runtime::duration;
+use trireme_cli_runtime::error_id::ErrorId;
+use trireme_cli_runtime::exit::{Exit, Failure};
 use trireme_client::Kubeconfig;
 use trireme_client::token::Token;
-use trireme_control_plane::limits::LOOP_EVENTS_PER_SECOND;
 use trireme_control_plane::server::ServerIdentity;
-use trireme_control_plane::settings::{ClusterSettings, Setting};
-use trireme_control_plane::{
-    AuditPolicy, AuthenticationConfig, AuthenticationSettings, EtcdListen, LeaderSettings, NetworkSettings,
-    ServerConfig, ServerError, Start, TokenReviewVersion, TokenWebhookConfig,
-};
+use trireme_control_plane::{EtcdListen, ServerConfig, ServerError, Start};
+use trireme_leader::LeaderSettings;
+use trireme_pki::TokenWebhookConfig;
+use trireme_policy::audit::AuditPolicy;
+use trireme_policy::token_issuers::AuthenticationSettings;
+use trireme_policy::token_webhook::TokenReviewVersion;
 
-use crate::config_file::Daemon;
 use crate::config_file::flags::FileFlags;
-use crate::error_id::ErrorId;
-use crate::exit::{Exit, Failure};
 use crate::launch::{Launch, Probe};
 use crate::otlp::{self, Collector};
-use crate::{config_file, duration, notify};
+use crate::{config_file, notify};
 
 /// Flags of `server`.
 #[derive(Debug, Args)]
@@ -133,7 +138,7 @@ pub(crate) struct ServerArgs {
         value_parser = clap::value_parser!(u32).range(..=1_000_000))]
     traces_per_million: u32,
     /// Do not start before this time, in milliseconds since 1970; a server sets it when a drill kills it
-    #[arg(long, env = trireme_control_plane::DOWN_UNTIL_VARIABLE, hide = true, value_name = "MS")]
+    #[arg(long, env = trireme_apiserver::handlers::DOWN_UNTIL_VARIABLE, hide = true, value_name = "MS")]
     down_until_ms: Option<i64>,
     /// Period of the leader's heartbeats; at least twice the round trip between servers (default: 100)
     #[arg(long, value_name = "MS")]
@@ -144,18 +149,18 @@ pub(crate) struct ServerArgs {
     /// Maximum time without a heartbeat before an election; 7 heartbeat periods are good (default: 700)
     #[arg(long, value_name = "MS")]
     election_timeout_max_ms: Option<u64>,
-    #[cfg(feature = "faults")]
+    #[cfg(any(debug_assertions, feature = "faults"))]
     #[command(flatten)]
     faults: FaultArgs,
 }
 
-/// Flags of a build with the feature `faults`.
-#[cfg(feature = "faults")]
+/// Flags of development builds, and of optimised builds with the feature `faults`.
+#[cfg(any(debug_assertions, feature = "faults"))]
 #[derive(Debug, Args)]
 struct FaultArgs {
     /// Bug to switch on
     #[arg(long, env = "TRIREME_PLANTED", hide = true, value_name = "NAME")]
-    planted: Option<trireme_control_plane::server::Planted>,
+    planted: Option<trireme_engine::faults::Planted>,
     /// Crash at the failpoints listed in the file DATA_DIR.failpoints
     #[arg(long, hide = true)]
     failpoints: bool,
@@ -164,7 +169,7 @@ struct FaultArgs {
     snapshot_log_entries: Option<u64>,
 }
 
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 impl FaultArgs {
     fn options(self) -> trireme_control_plane::server::FaultOptions {
         trireme_control_plane::server::FaultOptions {
@@ -212,7 +217,7 @@ impl ServerArgs {
             authentication,
             explain_connection: Some(super::debug::explain_connection),
             switcher: Default::default(),
-            #[cfg(feature = "faults")]
+            #[cfg(any(debug_assertions, feature = "faults"))]
             faults: self.faults.options(),
         };
         let timings = &mut config.timings;
@@ -340,7 +345,7 @@ pub(crate) fn parse_token(token: &str) -> Result<Token, Failure> {
 pub(crate) fn default_name(daemon: Daemon, data_dir: &Path) -> Result<String, Failure> {
     let known = match daemon {
         Daemon::Server => identity_in(data_dir).map(|identity| identity.name),
-        Daemon::Agent => trireme_node_agent::joined_name(data_dir),
+        Daemon::Agent => trireme_node_client::identity::joined_name(data_dir),
     };
     known.map_or_else(host_name, Ok)
 }
@@ -439,7 +444,7 @@ pub(crate) fn run(args: ServerArgs, from_file: FileFlags) -> Result<()> {
 /// Returns the time for which a server stays down after a drill has killed it. A wrong clock cannot prolong it.
 fn down_time(until_ms: Option<i64>, now: jiff::Timestamp) -> Duration {
     let left_ms = until_ms.unwrap_or_default().saturating_sub(now.as_millisecond());
-    Duration::from_millis(u64::try_from(left_ms).unwrap_or_default()).min(trireme_control_plane::limits::DRILL_MAX)
+    Duration::from_millis(u64::try_from(left_ms).unwrap_or_default()).min(trireme_base::limits::DRILL_MAX)
 }
 
 /// Cancels the token on the first SIGTERM or SIGINT.
@@ -448,7 +453,7 @@ pub(crate) fn stop_on_signal(shutdown: &CancellationToken) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
     let shutdown = shutdown.clone();
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         tokio::select! {
             _ = terminate.recv() => tracing::info!("stopping: received SIGTERM"),
             _ = interrupt.recv() => tracing::info!("stopping: received SIGINT"),

@@ -14,5 +14,5 @@ pub(crate) struct ShimArgs {
 
 /// Runs the shim. Must be called before any thread is started.
 pub(crate) fn run(args: &ShimArgs) -> Result<()> {
-    trireme_node_agent::shim_main(args.arguments.clone())
+    trireme_runtime::process::shim_main(args.arguments.clone())
 }

@@ -4,6 +4,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use trireme_cli_runtime::daemon::Daemon;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::limits;
+use trireme_cli_runtime::output::{is_confirmed, print, warn};
+use trireme_cli_runtime::session::Session;
 use trireme_node_agent::{AgentConfig, LOGIND_CONFIGURATION};
 use trireme_proto::v1::{Member, StatusResponse};
 
@@ -11,18 +16,14 @@ use crate::args;
 use crate::command::cluster::{remove_member, transfer_leadership};
 use crate::command::server::identity_in;
 use crate::config_file::flags::{failure_in, parse_alone};
-use crate::config_file::{ConfigFile, DEFAULT_PATH, Daemon, edit};
-use crate::exit::{Exit, Failure};
+use crate::config_file::{ConfigFile, DEFAULT_PATH, edit};
 use crate::install::delete::delete_data;
 use crate::install::prepare::cluster_seen_by;
 use crate::install::removal::{Installed, Standing, VOLUMES, contents, describe};
 use crate::install::target::Target;
 use crate::install::unit::{PACKAGED_UNITS, UNITS};
 use crate::install::{machine, service};
-use crate::limits;
 use crate::local::progress::Progress;
-use crate::output::{is_confirmed, print, warn};
-use crate::session::Session;
 
 /// Program that `install` copies.
 const PROGRAM: &str = "/usr/local/bin/trireme";

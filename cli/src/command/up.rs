@@ -7,15 +7,18 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
+use trireme_cli_runtime::exit::Failure;
+use trireme_cli_runtime::input::manifest;
+use trireme_cli_runtime::input::manifest::FileArgs;
+use trireme_cli_runtime::output::{print, warn};
+use trireme_cli_runtime::session::DEFAULT_DATA_DIR;
+use trireme_cli_runtime::tell;
 
 use crate::command::agent::{Cni, RuntimeKind};
-use crate::exit::Failure;
-use crate::input::manifest::{self, FileArgs};
 use crate::local::down::down;
 use crate::local::layout::Layout;
 use crate::local::plan::Wish;
-use crate::local::up::{DEFAULT_DATA_DIR, Up};
-use crate::output::{print, warn};
+use crate::local::up::Up;
 
 /// Period in which the foreground process checks the others.
 const LOOK_AFTER: Duration = Duration::from_millis(250);

@@ -1,15 +1,14 @@
 //! Reads candidates from the cluster and the kubeconfig file. A read that times out gives no candidates.
 
 use anyhow::Result;
+use trireme_cli_runtime::resolve::{Discovery, reference};
+use trireme_cli_runtime::resources::Selection;
+use trireme_cli_runtime::session::{ConnectArgs, Session};
+use trireme_cli_runtime::{limits, pods};
+use trireme_kubectl::config;
 use trireme_proto::v1::{ApiResource, View};
 
 use super::{Candidate, Last, Wanted, files};
-use crate::command::config;
-use crate::limits;
-use crate::pods;
-use crate::resolve::{Discovery, reference};
-use crate::resources::Selection;
-use crate::session::{ConnectArgs, Session};
 use crate::words::Line;
 
 /// Returns the possible last words, sorted.

@@ -3,10 +3,11 @@
 use std::ops::Range;
 
 use serde_json::json;
+use trireme_cli_runtime::daemon::Daemon;
+use trireme_cli_runtime::exit::{Exit, Failure};
 use trireme_proto::yaml;
 
-use super::{ConfigFile, Daemon, Settings};
-use crate::exit::{Exit, Failure};
+use super::{ConfigFile, Settings};
 
 /// First lines of a new file.
 const HEADING: &str =

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, Args, Command, CommandFactory, Parser};
 use serde_json::Value;
+use trireme_cli_runtime::daemon::Daemon;
+use trireme_cli_runtime::error_id::ErrorId;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::resolve::distance;
+use trireme_cli_runtime::session::ConnectArgs;
 
-use super::{ConfigFile, DEFAULT_PATH, Daemon, FOUNDING, PATH_VARIABLE, Settings};
+use super::{ConfigFile, DEFAULT_PATH, FOUNDING, PATH_VARIABLE, Settings};
 use crate::args::{self, Cli};
-use crate::error_id::ErrorId;
-use crate::exit::{Exit, Failure};
-use crate::resolve::distance;
-use crate::session::ConnectArgs;
 use crate::words::Line;
 
 /// Values that the file has added to a command line, by the names of their flags.

@@ -16,13 +16,12 @@ pub(crate) mod flags;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use clap::ValueEnum;
 use serde_json::{Map, Value};
+use trireme_cli_runtime::daemon::Daemon;
+use trireme_cli_runtime::error_id::ErrorId;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::limits;
 use trireme_proto::yaml;
-
-use crate::error_id::ErrorId;
-use crate::exit::{Exit, Failure};
-use crate::limits;
 
 /// Path of the file, unless a flag or [`PATH_VARIABLE`] names another one.
 pub(crate) const DEFAULT_PATH: &str = "/etc/trireme/config.yaml";
@@ -42,28 +41,6 @@ pub(crate) const FOUNDING: [&str; 5] = [
 
 /// Settings of a daemon, by the names of its flags.
 pub(crate) type Settings = Map<String, Value>;
-
-/// A program that runs as a service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Daemon {
-    /// A server of the control plane.
-    Server,
-    /// The agent that makes the machine a node.
-    Agent,
-}
-
-impl Daemon {
-    /// Both daemons, in the order in which they start.
-    pub(crate) const ALL: [Self; 2] = [Self::Server, Self::Agent];
-
-    /// Name of its command, and of its section in the file.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Server => "server",
-            Self::Agent => "agent",
-        }
-    }
-}
 
 /// The file's content.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
-use trireme_logic::human::shell_word;
-
-use crate::config_file::Daemon;
+use trireme_cli_runtime::daemon::Daemon;
+use trireme_kinds::human::shell_word;
 
 /// Everything that another machine needs to join.
 #[derive(Debug, Clone)]

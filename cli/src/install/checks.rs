@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use crate::config_file::Daemon;
-use crate::limits::{AGENT_DISK_MIN_PERCENT, AGENT_KERNEL_MIN, SERVER_DISK_MIN_BYTES};
-use crate::output::size;
+use trireme_cli_runtime::daemon::Daemon;
+use trireme_cli_runtime::limits::{AGENT_DISK_MIN_PERCENT, AGENT_KERNEL_MIN, SERVER_DISK_MIN_BYTES};
+use trireme_cli_runtime::output::size;
 
 /// Facts about a machine.
 #[derive(Debug, Clone, Default)]

@@ -3,9 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use trireme_node_agent::mounts_below;
-
-use crate::output::warn;
+use trireme_cli_runtime::output::warn;
+use trireme_node_base::mounts::below as mounts_below;
 
 /// Deletes an entry of a data directory, and tells if something is mounted there.
 pub(crate) fn delete_data(path: &Path) -> io::Result<()> {

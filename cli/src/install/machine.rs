@@ -8,7 +8,7 @@ use std::process::Command;
 use jiff::Timestamp;
 use nix::sys::statfs::{NFS_SUPER_MAGIC, SMB_SUPER_MAGIC, TMPFS_MAGIC, statfs};
 use nix::sys::statvfs::statvfs;
-use trireme_node_agent::runtime::containerd;
+use trireme_runtime::containerd;
 
 use super::checks::{Clock, Disk, Machine, Medium, Port, PortState};
 

@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use serde_json::Value;
+use trireme_cli_runtime::daemon::Daemon;
+use trireme_cli_runtime::exit::Failure;
 
-use crate::config_file::{Daemon, FOUNDING, Settings};
-use crate::exit::Failure;
+use crate::config_file::{FOUNDING, Settings};
 
 /// Data directory of servers.
 const SERVER_DATA: &str = "/var/lib/trireme";

@@ -3,7 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use rustls::pki_types::{CertificateDer, pem::PemObject};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use trireme_cli_runtime::daemon::Daemon;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::limits;
+use trireme_cli_runtime::session::{ConnectArgs, Session};
 use trireme_client::token::{CaDigest, Token};
 use trireme_proto::v1::StatusResponse;
 
@@ -14,10 +19,7 @@ use super::{machine, service};
 use crate::args;
 use crate::command::server::{default_name, identity_in, known_host};
 use crate::config_file::flags::parse_alone;
-use crate::config_file::{ConfigFile, DEFAULT_PATH, Daemon, Settings, edit};
-use crate::exit::{Exit, Failure};
-use crate::limits;
-use crate::session::{ConnectArgs, Session};
+use crate::config_file::{ConfigFile, DEFAULT_PATH, Settings, edit};
 
 /// Content of the files, and what the start needs.
 pub(crate) struct Prepared {
@@ -103,7 +105,7 @@ pub(crate) fn has_joined(daemon: Daemon, data_dir: &Path, first: &Settings) -> R
             };
             Err(Failure::new(Exit::WrongCluster, message).help(help))
         }
-        _ => Ok(daemon == Daemon::Server || !trireme_node_agent::has_expired(data_dir)),
+        _ => Ok(daemon == Daemon::Server || !trireme_node_client::identity::has_expired(data_dir)),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use crate::config_file::Daemon;
+use trireme_cli_runtime::daemon::Daemon;
 
 /// Files and directories that a server makes in its data directory.
 const SERVER_DATA: [&str; 6] = ["admin.kubeconfig", "audit", "pki", "programs", "server.json", "store"];

@@ -5,10 +5,10 @@ use std::process::{Output, Stdio};
 
 use anyhow::{Context, Result};
 use tokio::process::Command;
+use trireme_cli_runtime::daemon::Daemon;
+use trireme_cli_runtime::exit::{EXIT_CODES, Exit, Failure};
+use trireme_cli_runtime::limits;
 
-use crate::config_file::Daemon;
-use crate::exit::{EXIT_CODES, Exit, Failure};
-use crate::limits;
 use crate::local::progress::Progress;
 
 /// Directory that exists while systemd manages the machine.

@@ -1,31 +1,12 @@
 //! Texts of the systemd units.
 
-use crate::config_file::Daemon;
+use trireme_cli_runtime::daemon::Daemon;
 
 /// Directory of the units that an administrator installs.
 pub(crate) const UNITS: &str = "/etc/systemd/system";
 
 /// Directory of the units of packages.
 pub(crate) const PACKAGED_UNITS: &str = "/usr/lib/systemd/system";
-
-impl Daemon {
-    /// Name of its systemd unit, without `.service`.
-    pub(crate) fn service(self) -> &'static str {
-        match self {
-            Self::Server => "trireme-server",
-            Self::Agent => "trireme-agent",
-        }
-    }
-
-    /// File with the environment of its first start: the join token, and the flags that create or join a cluster. It is gone
-    /// after a restart of the machine, so that no later start can create a cluster.
-    pub(crate) fn first_start_file(self) -> &'static str {
-        match self {
-            Self::Server => "/run/trireme/server.env",
-            Self::Agent => "/run/trireme/agent.env",
-        }
-    }
-}
 
 /// Returns the unit of a daemon.
 pub(crate) fn unit(daemon: Daemon, program: &str) -> String {

@@ -14,20 +14,21 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use handover::{Handover, Step, Trial};
 use nix::unistd::Pid;
+use selection::Selection;
 use tokio_util::sync::CancellationToken;
+pub(crate) use trial::Probe;
+use trireme_cli_runtime::limits;
 use trireme_client::Switcher;
 use trireme_client::programs::ProgramDirectory;
 use trireme_proto::release;
 use trireme_proto::v1::ProgramStatus;
 
-use crate::{limits, notify};
-use handover::{Handover, Step, Trial};
-use selection::Selection;
-pub(crate) use trial::Probe;
+use crate::notify;
 
 /// True if scripts count as programs. Tests send them, because they are small.
-pub(crate) const ACCEPTS_SCRIPTS: bool = cfg!(feature = "faults");
+pub(crate) const ACCEPTS_SCRIPTS: bool = cfg!(any(debug_assertions, feature = "faults"));
 
 /// A server or agent that this program runs itself.
 pub(crate) struct Launch {
@@ -97,7 +98,7 @@ impl Launch {
         if self.is_restart {
             // systemd's watchdog runs already, and the start can take longer than its limit.
             let shutdown = shutdown.clone();
-            tokio::spawn(async move { notify::show_life(&shutdown).await });
+            trireme_task::spawn(async move { notify::show_life(&shutdown).await });
         }
         let mut daemon = pin!(daemon);
         let trial = tokio::select! {
@@ -184,7 +185,7 @@ fn reap_inherited_children() {
 }
 
 /// Takes the release that a test has set in the environment.
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 pub(crate) fn pretend_release() {
     let line = std::env::var(trireme_client::programs::PRETENDED_RELEASE_VARIABLE).unwrap_or_default();
     if let Some(pretended) = trireme_proto::v1::Release::from_line(&line) {

@@ -12,12 +12,13 @@ use nix::unistd::Pid;
 use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
+use trireme_cli_runtime::limits;
 use trireme_client::Switcher;
 use trireme_client::programs::ProgramDirectory;
 
 use super::handover::{Handover, Step, Trial};
 use super::selection::{Selection, stamp};
-use crate::{limits, notify};
+use crate::notify;
 
 /// Way to find out that a server or agent is ready. Programs of other releases must support it.
 #[derive(Debug, Clone, Copy)]

@@ -4,18 +4,18 @@ use std::fs::DirEntry;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use trireme_logic::human::shell_word;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::limits;
+use trireme_cli_runtime::output::warn;
+use trireme_kinds::human::shell_word;
 use trireme_node_agent::AgentConfig;
 
 use crate::command::agent::choose;
-use crate::exit::{Exit, Failure};
 use crate::install::delete::delete_data;
-use crate::limits;
 use crate::local::layout::Layout;
 use crate::local::plan::Plan;
 use crate::local::process::ProcessRecord;
 use crate::local::progress::Progress;
-use crate::output::warn;
 
 /// Stops all processes of the cluster.
 pub(crate) async fn down(layout: &Layout, wipe: bool) -> Result<()> {
@@ -144,8 +144,9 @@ fn delete(layout: &Layout, processes: &[&str]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
     use std::path::Path;
+
+    use super::*;
 
     #[tokio::test]
     async fn no_cluster_is_told() {

@@ -16,8 +16,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
-
-use crate::exit::{Exit, Failure};
+use trireme_cli_runtime::exit::{Exit, Failure};
 
 /// Directory of a local cluster. The path is absolute, because processes outlive the one that starts them.
 #[derive(Debug, Clone)]
@@ -28,8 +27,8 @@ pub(crate) struct Layout {
 impl Layout {
     /// Uses the given directory.
     pub(crate) fn new(root: &Path) -> Result<Self> {
-        if root == Path::new(super::up::DEFAULT_DATA_DIR) {
-            super::trust::check_directory(root)?;
+        if root == Path::new(trireme_cli_runtime::session::DEFAULT_DATA_DIR) {
+            trireme_cli_runtime::trust::check_directory(root)?;
         }
         let root = std::path::absolute(root).with_context(|| format!("{} is not a valid path", root.display()))?;
         Ok(Self { root })

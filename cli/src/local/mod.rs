@@ -5,5 +5,4 @@ pub(crate) mod layout;
 pub(crate) mod plan;
 pub(crate) mod process;
 pub(crate) mod progress;
-pub(crate) mod trust;
 pub(crate) mod up;

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
-use trireme_logic::human::shell_word;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_kinds::human::shell_word;
 use trireme_proto::files;
 use trireme_schema::text::counted;
 
 use crate::command::agent::{Cni, RuntimeKind};
-use crate::exit::{Exit, Failure};
 use crate::local::layout::Layout;
 
 /// Number of servers in a new cluster, unless the user requests another.

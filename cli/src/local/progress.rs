@@ -3,8 +3,7 @@
 use std::cell::{Cell, RefCell};
 
 use tokio::time::Instant;
-
-use crate::limits;
+use trireme_cli_runtime::{limits, tell};
 
 /// Progress of `up`.
 #[derive(Debug)]

@@ -13,22 +13,23 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use sha2::Digest as _;
 use tokio::time::Instant;
+use trireme_cli_runtime::error_id::ErrorId;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::limits;
+use trireme_cli_runtime::object::Object;
+use trireme_cli_runtime::session::DEFAULT_DATA_DIR;
 use trireme_client::{Client, Kubeconfig, Link};
-use trireme_logic::human::shell_word;
+use trireme_kinds::human::shell_word;
 use trireme_proto::v1::cluster_client::ClusterClient;
 use trireme_proto::v1::{CreateTokenRequest, JoinRole};
 use trireme_schema::text::counted;
 
 use self::waiting::passes;
 use crate::command::agent::{Cni, RuntimeKind};
-use crate::error_id::ErrorId;
-use crate::exit::{Exit, Failure};
-use crate::limits;
 use crate::local::layout::Layout;
 use crate::local::plan::{Plan, ServerPlan, Wish};
 use crate::local::process::{ProcessRecord, record_or_kill, spawn};
 use crate::local::progress::Progress;
-use crate::object::Object;
 
 /// Validity of join tokens, in seconds.
 const TOKEN_TTL_SECONDS: u64 = 600;
@@ -324,9 +325,6 @@ fn limits_of_processes(is_root: bool) -> &'static str {
          For these, make a new cluster as root, with containerd and runc.\n"
     }
 }
-
-/// Default directory of a local cluster.
-pub(crate) const DEFAULT_DATA_DIR: &str = ".trireme";
 
 /// Resolves `auto` once, so that a cluster keeps its runtime.
 fn settled(runtime: RuntimeKind) -> RuntimeKind {

@@ -9,9 +9,9 @@ use serde_json::json;
 use tokio::time::Instant;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
+use trireme_cli_runtime::limits::{LOG_BURST_BYTES, LOG_BYTES_PER_SECOND, LOG_LINE_BYTES};
 
 use super::LogFormat;
-use crate::limits::{LOG_BURST_BYTES, LOG_BYTES_PER_SECOND, LOG_LINE_BYTES};
 
 /// Destination of log lines, with a token bucket for each place in the code.
 pub(super) struct BoundedLog<M> {

@@ -1,10 +1,10 @@
 //! Facts about this machine for the archive: what the kernel and systemd tell, and the logs of the services.
 
 use tokio::process::Command;
+use trireme_cli_runtime::limits;
 
 use super::Bundle;
 use crate::config_file::DEFAULT_PATH;
-use crate::limits;
 
 /// Files, with their names in the archive.
 const FILES: [(&str, &str); 9] = [

@@ -9,8 +9,7 @@ use std::io::{self, Write};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use tar::{Builder, Header};
-
-use crate::output::size;
+use trireme_cli_runtime::output::size;
 
 /// Files of the archive, by name. A file that could not be made is an error, which the index lists.
 #[derive(Debug, Default)]

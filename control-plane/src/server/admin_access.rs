@@ -6,13 +6,11 @@ use std::{
 };
 
 use rustls_pki_types::{CertificateDer, pem::PemObject};
+use trireme_base::environment::Environment;
 use trireme_client::{Kubeconfig, KubeconfigError};
+use trireme_pki::{Authorities, CaDigest, Profile, renewal_due};
 
 use super::directory::{ServerDirectory, ServerDirectoryError};
-use crate::{
-    environment::Environment,
-    pki::{Authorities, CaDigest, Profile, renewal_due},
-};
 
 /// The kubeconfig file, and the keys to renew its certificate.
 pub(super) struct AdminAccess {

@@ -6,20 +6,17 @@
 use std::{path::PathBuf, sync::Arc};
 
 use tokio::task::JoinSet;
-use trireme_store::{
-    Store,
-    kv::{Consistency, Leadership},
+use trireme_apiserver::handlers::{HeldCertificates, server_steps};
+use trireme_base::{limits::AUTHORITY_CHECK_PERIOD, status::ApiError};
+use trireme_cluster::peers::ServerPeers;
+use trireme_kv::{Consistency, Leadership};
+use trireme_pki::{
+    Authorities, CertificateAuthority, PkiError, Rotation, RotationStep, TlsError, TokenKeys,
+    encryption::{AuthorityRotations, ClusterKeys, Recovery},
 };
+use trireme_store::Store;
 
 use super::{Server, ServerError, directory::ServerDirectory};
-use crate::{
-    encryption::{AuthorityRotations, ClusterKeys, Recovery},
-    handlers::{HeldCertificates, server_steps},
-    limits::AUTHORITY_CHECK_PERIOD,
-    peers::ServerPeers,
-    pki::{Authorities, CertificateAuthority, PkiError, Rotation, RotationStep, TlsError, TokenKeys},
-    status::ApiError,
-};
 
 /// Error of a step.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +39,7 @@ pub(super) fn spawn(tasks: &mut JoinSet<Result<(), ServerError>>, server_dir: &S
         rotation: server_dir.rotation.clone(),
         cluster_keys: server_dir.cluster_keys.clone(),
     };
-    tasks.spawn(follower.run());
+    tasks.spawn(trireme_task::boxed(follower.run()));
     let driver = Driver {
         store: server.store.clone(),
         peers: server.peers.clone(),
@@ -52,7 +49,7 @@ pub(super) fn spawn(tasks: &mut JoinSet<Result<(), ServerError>>, server_dir: &S
         token_keys: server.token_keys.clone(),
         recovery: server.recovery.clone(),
     };
-    tasks.spawn(driver.run());
+    tasks.spawn(trireme_task::boxed(driver.run()));
 }
 
 /// Takes the steps on this server.
@@ -195,10 +192,11 @@ impl Driver {
 
 #[cfg(test)]
 mod tests {
-    use trireme_store::LocalKv;
+    use trireme_base::environment::testing::manual;
+    use trireme_engine::local::LocalKv;
+    use trireme_pki::encryption::testing::cluster_keys;
 
     use super::*;
-    use crate::{encryption::testing::cluster_keys, environment::testing::manual};
 
     #[tokio::test]
     async fn a_finished_replacement_in_the_log_is_not_followed() {

@@ -3,10 +3,11 @@
 use std::{convert::Infallible, sync::Arc};
 
 use tokio::sync::watch;
-use trireme_logic::controllers::selection::ControllerSelection;
-use trireme_store::{Store, kv::Consistency};
-
-use crate::{limits::SETTINGS_RETRY_PAUSE, registry::Registry, settings::ClusterSettings, status::ApiError};
+use trireme_base::{limits::SETTINGS_RETRY_PAUSE, settings::ClusterSettings, status::ApiError};
+use trireme_kv::Consistency;
+use trireme_registry::Registry;
+use trireme_store::Store;
+use trireme_world::controller::selection::ControllerSelection;
 
 /// Follows the stored settings.
 pub(super) struct SettingsFollower {

@@ -16,19 +16,19 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use trireme_base::environment::Environment;
 use trireme_client::{
     JoinError, JoinParams, Kubeconfig, KubeconfigError,
     join::join_in_place_of,
     token::{CaDigest, Token, TokenRole},
 };
+use trireme_pki::{
+    CertificateAuthority, CertificateSource, PkiError, Present, Profile, Rotation, admin_kubeconfig,
+    encryption::ClusterKeys, files,
+};
 use trireme_store::lock_in_time;
 
 use super::{ServerConfig, Start, admin_access::update_kubeconfig};
-use crate::{
-    encryption::ClusterKeys,
-    environment::Environment,
-    pki::{CertificateAuthority, CertificateSource, PkiError, Present, Profile, Rotation, admin_kubeconfig, files},
-};
 
 /// The replica's directory, in that of its server.
 pub(crate) const STORE_DIR: &str = "store";
@@ -528,7 +528,7 @@ async fn lock(directory: &Path) -> Result<Option<File>, ServerDirectoryError> {
     let Ok(file) = File::open(directory) else {
         return Ok(None);
     };
-    let locked = tokio::task::spawn_blocking(move || lock_in_time(file)).await;
+    let locked = trireme_task::spawn_blocking(move || lock_in_time(file)).await;
     match locked.unwrap_or(Err(TryLockError::WouldBlock)) {
         Ok(file) => Ok(Some(file)),
         Err(TryLockError::Error(_)) => Ok(None),

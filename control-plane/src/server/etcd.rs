@@ -4,16 +4,14 @@ use std::{net::SocketAddr, sync::Arc};
 
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use trireme_store::{
-    ETCD_CLIENT_URL_PREFIX,
-    kv::{Consistency, KeyRange, Kv, KvError, Op, RangeRequest, Txn},
+use trireme_apiserver::transport::{
+    BoundListener, EtcdCallers, EtcdDirect, MetricsReaders, audited, etcd_router, metrics_router,
 };
+use trireme_base::limits::ETCD_ANNOUNCE_RETRY;
+use trireme_etcd::ETCD_CLIENT_URL_PREFIX;
+use trireme_kv::{Consistency, KeyRange, Kv, KvError, Op, RangeRequest, Txn};
 
 use super::{Server, ServerError};
-use crate::{
-    limits::ETCD_ANNOUNCE_RETRY,
-    transport::{BoundListener, EtcdCallers, EtcdDirect, MetricsReaders, audited, etcd_router, metrics_router},
-};
 
 /// Listener for etcd's API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +59,11 @@ impl Host<'_> {
     ) {
         let store = &self.server.store;
         let url = listener.as_ref().map(|listener| self.url(listener));
-        tasks.spawn(announce(self.server.kv.clone(), store.server_id(), url));
+        tasks.spawn(trireme_task::boxed(announce(
+            self.server.kv.clone(),
+            store.server_id(),
+            url,
+        )));
         let Some(EtcdListener { listener, insecure }) = listener else {
             return;
         };
@@ -70,7 +72,7 @@ impl Host<'_> {
         } else {
             (EtcdCallers::Admins, MetricsReaders::Permitted)
         };
-        let (services, direct) = store.etcd_service();
+        let (services, direct) = trireme_etcd::routes(store.clone());
         let router = etcd_router(services, self.server.readiness(), callers).merge(metrics_router(
             "/metrics",
             self.server.store_metrics(),
@@ -79,13 +81,13 @@ impl Host<'_> {
         let router = audited(router, self.server.recorder());
         tracing::info!(address = %listener.address(), insecure, "serving etcd's API");
         let listener = listener.following(self.server.authorities.roots().clone());
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             let tls = (!insecure).then_some(self.tls);
             listener
                 .serve_etcd(tls, router, EtcdDirect { direct, callers }, shutdown)
                 .await;
             Ok(())
-        });
+        }));
     }
 
     fn url(&self, EtcdListener { listener, insecure }: &EtcdListener) -> String {
@@ -134,7 +136,7 @@ async fn announce_once(kv: &dyn Kv, server_id: u64, url: Option<&str>) -> Result
 
 #[cfg(test)]
 mod tests {
-    use trireme_store::LocalKv;
+    use trireme_engine::local::LocalKv;
 
     use super::*;
 

@@ -1,8 +1,9 @@
-//! Command line options for fault injection, in builds with the feature `faults`.
+//! Command line options for fault injection, in development builds and in optimised builds with the feature `faults`.
 
 use std::path::Path;
 
-use trireme_store::{Planted, Sizes, StoreConfig, follow_failpoints};
+use trireme_engine::faults::{Planted, follow_failpoints};
+use trireme_store::{Sizes, StoreConfig};
 
 /// Faults to inject.
 #[derive(Debug, Clone, Default)]

@@ -8,25 +8,26 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use trireme_base::environment::Environment;
+use trireme_cluster::backups::{BackupProblem, RestoreFrom, RestoredPoint};
+use trireme_kv::KeyRange;
+use trireme_pki::{
+    CertificateAuthority, PkiError, Rotation, TOKEN_KEYS_PREFIX,
+    encryption::{
+        AUTHORITY_ROTATION, ClusterKeys, DATA_KEYS_PREFIX, RECOVERY_RECORD, RecoveryError, RecoveryKeys,
+        RecoveryRecord, SEALED_PREFIXES,
+    },
+    files::create_private_directory,
+};
 use trireme_proto::files;
 use trireme_store::{
     BackupHeader, MemberNode, RecoverError, RecoveredCluster, RestoreError, SurvivingReplica,
-    kv::KeyRange,
     offline::{OfflineError, ServerFiles},
 };
 
 use super::{
     directory::{IDENTITY_FILE, STORE_DIR, ServerDirectory, ServerDirectoryError, ServerIdentity},
     restored_state::restore_state,
-};
-use crate::{
-    backups::{BackupProblem, RestoreFrom, RestoredPoint},
-    encryption::{
-        AUTHORITY_ROTATION, ClusterKeys, DATA_KEYS_PREFIX, RECOVERY_RECORD, RecoveryError, RecoveryKeys,
-        RecoveryRecord, SEALED_PREFIXES,
-    },
-    environment::Environment,
-    pki::{CertificateAuthority, PkiError, Rotation, TOKEN_KEYS_PREFIX, files::create_private_directory},
 };
 
 /// Directory of an unfinished restore. It is inside the data directory, which can be a mount point.

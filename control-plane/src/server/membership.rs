@@ -3,21 +3,21 @@
 use std::{path::PathBuf, pin::pin, sync::Arc};
 
 use tokio::{task::JoinSet, time::MissedTickBehavior};
-use trireme_logic::network::{settings::NetworkSettings, well_known};
+use trireme_base::{
+    environment::Environment,
+    limits::{CERTIFICATE_CHECK_PERIOD, PROMOTION_RETRY},
+    status::ApiError,
+};
+use trireme_cluster::peers::ServerList;
+use trireme_pki::{Authorities, CertificateSource, Profile, has_names, renewal_due};
+use trireme_registry::world_cache::WorldCache;
 use trireme_store::{Member, MembershipError, Store};
+use trireme_world::network::well_known;
 
 use super::{
     Server, ServerError,
     admin_access::AdminAccess,
     directory::{ServerDirectory, save_certificate},
-};
-use crate::{
-    environment::Environment,
-    limits::{CERTIFICATE_CHECK_PERIOD, PROMOTION_RETRY},
-    peers::ServerList,
-    pki::{Authorities, CertificateSource, Profile, has_names, renewal_due},
-    registry::world_cache::WorldCache,
-    status::ApiError,
 };
 
 /// Starts the tasks.
@@ -30,11 +30,11 @@ pub(super) fn spawn(
 ) {
     let authorities = server.authorities.clone();
     let admin_access = Arc::new(AdminAccess::new(server_dir, authorities.clone(), environment.clone()));
-    tasks.spawn(follow_members(
+    tasks.spawn(trireme_task::boxed(follow_members(
         server.store.clone(),
         server.servers.clone(),
         admin_access.clone(),
-    ));
+    )));
     let renewal = Renewal {
         directory: server_dir.directory().to_owned(),
         authorities,
@@ -45,13 +45,13 @@ pub(super) fn spawn(
         admin_access,
         environment,
     };
-    tasks.spawn(renewal.run(server.world.clone()));
+    tasks.spawn(trireme_task::boxed(renewal.run(server.world.clone())));
     let (store, registry, founder) = (
         server.store.clone(),
         server.registry.clone(),
         server_dir.identity.founder,
     );
-    tasks.spawn(async move {
+    tasks.spawn(trireme_task::boxed(async move {
         become_voter(&store).await;
         if founder {
             let create = async || {
@@ -65,7 +65,7 @@ pub(super) fn spawn(
         }
         // The work is done, but the end of a task would stop the server.
         std::future::pending().await
-    });
+    }));
 }
 
 /// Requests to become a voter until this server is one. The leader waits only one round for each request, because other
@@ -122,7 +122,8 @@ fn api_addresses(members: &[Member]) -> Vec<String> {
 async fn api_names(world: Arc<WorldCache>, environment: Environment) -> Vec<String> {
     loop {
         let names = world.read(|world| {
-            well_known::can_begin(world, environment.now()).then(|| NetworkSettings::of(world).api_names())
+            well_known::can_begin(world, environment.now())
+                .then(|| trireme_world::network::settings::of(world).api_names())
         });
         if let Some(names) = names {
             return names;

@@ -3,13 +3,11 @@
 
 use std::{convert::Infallible, fs, path::Path, sync::Arc};
 
-use crate::{
-    limits::{
-        MEMORY_CHECK_PERIOD, MEMORY_CRITICAL_PERCENT, MEMORY_HIGH_PERCENT, NAMESPACE_BYTES_A_FREE_BYTE,
-        scaled::{self, RESPONSE_BYTES, Scaled},
-    },
-    registry::{Registry, world_cache::WorldCache},
+use trireme_base::limits::{
+    MEMORY_CHECK_PERIOD, MEMORY_CRITICAL_PERCENT, MEMORY_HIGH_PERCENT, NAMESPACE_BYTES_A_FREE_BYTE, scaled,
+    scaled::{RESPONSE_BYTES, Scaled},
 };
+use trireme_registry::{Registry, world_cache::WorldCache};
 
 /// Memory of this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,25 +6,26 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use axum::Router;
 use futures::FutureExt;
-use trireme_logic::{kinds::api_service::AVAILABLE, state_metrics::StateMetrics, world::World};
+use trireme_apiserver::{
+    handlers::HeldCertificates,
+    transport::{MetricsReaders, MetricsSource, StateMetricsSource, metrics_router, state_metrics_router},
+};
+use trireme_base::environment::VERSION;
+use trireme_kinds::api_service::AVAILABLE;
+use trireme_kv::{
+    Consistency,
+    metrics::{Kind, Page},
+};
+use trireme_leader::LeaderMetrics;
+use trireme_pki::details_of;
 use trireme_proto::{
     api::apiregistration::v1::ApiService,
     prometheus::labels,
     release::{KUBERNETES_MINOR, kubernetes_version},
 };
-use trireme_store::{
-    kv::Consistency,
-    metrics::{Kind, Page},
-};
+use trireme_world::{World, state_metrics::StateMetrics};
 
 use super::Server;
-use crate::{
-    VERSION,
-    handlers::HeldCertificates,
-    leader::LeaderMetrics,
-    pki::details_of,
-    transport::{MetricsReaders, MetricsSource, StateMetricsSource, metrics_router, state_metrics_router},
-};
 
 impl Server {
     /// Returns the routes of all pages on the API port.
@@ -142,7 +143,7 @@ fn blocking(fill: impl Fn(&mut Page) + Send + Sync + 'static) -> MetricsSource {
     let fill = Arc::new(fill);
     Arc::new(move || {
         let fill = fill.clone();
-        let made = tokio::task::spawn_blocking(move || {
+        let made = trireme_task::spawn_blocking(move || {
             let mut page = Page::default();
             fill(&mut page);
             page

@@ -5,7 +5,7 @@ mod authority;
 mod cluster_settings;
 mod directory;
 mod etcd;
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 mod faults;
 mod force_new_cluster;
 mod membership;
@@ -17,57 +17,23 @@ mod upgrade;
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
-use tokio::{sync::watch, task::JoinSet};
-use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
-use trireme_client::{Switcher, token::Token};
-use trireme_logic::{audit::AuditPolicy, network::settings::NetworkSettings};
-use trireme_proto::v1::server_internal_server::ServerInternalServer;
-use trireme_store::{MemberNode, OpenError, Store, StoreConfig, Timings, kv::Kv};
-
 pub use admin_access::new_admin_kubeconfig;
 pub(crate) use directory::STORE_DIR;
 pub use directory::{ServerDirectoryError, ServerIdentity};
 pub use etcd::EtcdListen;
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 pub use faults::FaultOptions;
 pub use force_new_cluster::{ForceNewClusterError, OldKeys, Restore, inspect, recover, restore};
 pub use restored_state::read_backup;
-#[cfg(feature = "faults")]
-pub use trireme_store::Planted;
-
-use crate::{
-    aggregation::AggregatedServers,
-    audit::AuditLog,
-    auth::{AuthenticationConfig, Authenticators},
-    backups::BackupKeeper,
-    encryption::{self, AuthorityRotations, DataKeys, EncryptedKv, Recovery, TokenSecrets},
-    environment::Environment,
+use tokio::{sync::watch, task::JoinSet};
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use trireme_admission::network_settings::NetworkSettings;
+use trireme_apiserver::{
     handlers::{
         AccountTokens, DrillService, EndpointConnector, HeldCertificates, KeysService, cluster::ClusterService,
     },
-    leader::{self, LeaderMetrics, LeaderSettings, LoopContext},
-    limits::READINESS_LAG,
-    nodes::{
-        NodeTunnel, ResourceMetricsReader, WorldNodeObjects, forwarding,
-        heartbeats::Heartbeats,
-        leader_contact::LeaderContact,
-        missing_key::MissingKey,
-        network_feed::NetworkFeed,
-        restore_hold::RestoreHold,
-        sessions::NodeSessions,
-        usage::{self, UsageReports},
-    },
     page::{ConnectionExplainer, PageService},
-    peers::{Connector, Partition, ServerList, ServerPeers},
-    pki::{
-        Authorities, CertificateSource, IssuedCertificates, PkiError, TlsError, TokenKeys, TokenStore,
-        server_config_with,
-    },
-    recent_log::RecentLog,
-    registry::{Registry, world_cache::WorldCache},
-    settings::ClusterSettings,
-    threads::LoopThread,
     transport::{
         AllowedClients, BoundListener, ListenError, Readiness, Recorder, RequestMetrics, RestService, api_router,
         audited,
@@ -78,6 +44,32 @@ use crate::{
         identified, page_router, peer_router, recent_log_router, stop_profile,
     },
 };
+use trireme_auth::{AuthenticationConfig, Authenticators, audit::AuditLog};
+use trireme_base::{
+    environment::Environment, limits::READINESS_LAG, recent_log::RecentLog, settings::ClusterSettings,
+    threads::LoopThread,
+};
+use trireme_client::{Switcher, token::Token};
+use trireme_cluster::{
+    backups::BackupKeeper,
+    nodes::{
+        NodeTunnel, ResourceMetricsReader, WorldNodeObjects, forwarding, heartbeats::Heartbeats,
+        leader_contact::LeaderContact, missing_key::MissingKey, network_feed::NetworkFeed, restore_hold::RestoreHold,
+        sessions::NodeSessions, usage, usage::UsageReports,
+    },
+    peers::{Connector, Partition, ServerList, ServerPeers},
+};
+use trireme_kv::Kv;
+use trireme_leader::{LeaderMetrics, LeaderSettings, LoopContext};
+use trireme_pki::{
+    Authorities, CertificateSource, IssuedCertificates, PkiError, TlsError, TokenKeys, TokenStore, encryption,
+    encryption::{AuthorityRotations, DataKeys, EncryptedKv, Recovery, TokenSecrets},
+    server_config_with,
+};
+use trireme_policy::audit::AuditPolicy;
+use trireme_proto::v1::server_internal_server::ServerInternalServer;
+use trireme_registry::{Registry, aggregation::AggregatedServers, world_cache::WorldCache};
+use trireme_store::{MemberNode, OpenError, Store, StoreConfig, Timings};
 
 static NETWORK_FEED: LoopThread = LoopThread::new("network-feed");
 use cluster_settings::SettingsFollower;
@@ -124,7 +116,7 @@ pub struct ServerConfig {
     /// Takes the orders of upgrades. The server ends when it is told to leave.
     pub switcher: Arc<Switcher>,
     /// Faults to inject.
-    #[cfg(feature = "faults")]
+    #[cfg(any(debug_assertions, feature = "faults"))]
     pub faults: FaultOptions,
 }
 
@@ -185,7 +177,7 @@ pub enum ServerError {
 /// # Errors
 /// [`ServerError`] with the reason. If a port is in use or a join is refused, nothing was changed on disk.
 pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<(), ServerError> {
-    #[cfg(feature = "faults")]
+    #[cfg(any(debug_assertions, feature = "faults"))]
     config
         .faults
         .arm(&config.data_dir)
@@ -248,7 +240,7 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     let router = api_router(
         server
             .routes(&server_dir, cluster, config.switcher.clone())
-            .add_service(upgrader.into_server()),
+            .add_service(trireme_apiserver::transport::grpc::upgrades::UpgradesService(upgrader).into_server()),
         &server.readiness(),
         server.rest(),
     )
@@ -261,12 +253,12 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     let stop_api = stop_clients.child_token();
     let api_listener = api_listener.following(authorities.roots().clone());
     let api_listener = api_listener.stopped_by(server.partition.clone());
-    tasks.spawn(async move {
+    tasks.spawn(trireme_task::boxed(async move {
         api_listener
             .serve(api_tls, router, AllowedClients::Anyone, stop_api)
             .await;
         Ok(())
-    });
+    }));
     let etcd_host = etcd::Host {
         server: &server,
         advertise_host: &config.advertise_host,
@@ -275,10 +267,10 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     etcd_host.spawn(&mut tasks, etcd_listener, stop_clients.child_token());
     server.spawn_loops(&mut tasks, &config);
     if let Some(file) = config.authentication.file.clone() {
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             authenticators.follow(&file).await;
             Ok(())
-        });
+        }));
     }
     authority::spawn(&mut tasks, &server_dir, &server);
     membership::spawn(&mut tasks, &server_dir, &server, certificates, environment);
@@ -339,7 +331,7 @@ async fn open_store(
     let mut store_config = StoreConfig::new(server_dir.store_dir(), &identity.cluster_id, identity.server_id, node);
     store_config.timings = config.timings;
     store_config.retention = config.settings.retention();
-    #[cfg(feature = "faults")]
+    #[cfg(any(debug_assertions, feature = "faults"))]
     config.faults.choose(&mut store_config);
     if identity.founder {
         Store::bootstrap_cluster(store_config, connector).await
@@ -630,41 +622,45 @@ impl Server {
             flags: config.settings.clone(),
             controllers,
         };
-        tasks.spawn(async move { match follower.run().await {} });
+        tasks.spawn(trireme_task::boxed(async move { match follower.run().await {} }));
         let recovery = self.recovery.clone();
-        tasks.spawn(async move { match recovery.follow().await {} });
+        tasks.spawn(trireme_task::boxed(async move { match recovery.follow().await {} }));
         let (missing_key, recovery) = (self.missing_key.clone(), self.recovery.clone());
         let (store, peers) = (self.store.clone(), self.peers.clone());
-        tasks.spawn(async move { match missing_key.run(&recovery, &store, &peers).await {} });
+        tasks.spawn(trireme_task::boxed(async move {
+            match missing_key.run(&recovery, &store, &peers).await {}
+        }));
         let (restore_hold, kv) = (self.restore_hold.clone(), self.kv.clone());
-        tasks.spawn(async move { match restore_hold.run(&*kv).await {} });
+        tasks.spawn(trireme_task::boxed(
+            async move { match restore_hold.run(&*kv).await {} },
+        ));
         let measuring = memory::watch(self.registry.clone(), self.world.clone());
-        tasks.spawn(async move { match measuring.await {} });
+        tasks.spawn(trireme_task::boxed(async move { match measuring.await {} }));
         let (audit, policies) = (self.audit.clone(), config.audit_policy.clone());
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             audit.follow_policy(&policies).await;
             Ok(())
-        });
+        }));
         let (world, kv) = (self.world.clone(), self.kv.clone());
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             let Err(error) = world.follow(kv).await;
             Err(ServerError::Ended {
                 what: "following the store",
                 why: error.to_string(),
             })
-        });
+        }));
         let audit = self.audit.clone();
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             audit.run().await;
             Ok(())
-        });
+        }));
         let (aggregated, kinds) = (self.aggregated.clone(), self.world.authorizer().served_kinds());
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             aggregated.follow(kinds).await;
             Ok(())
-        });
+        }));
         let reporting = self.registry.clone().report_converters(self.world.clone());
-        tasks.spawn(async move { match reporting.await {} });
+        tasks.spawn(trireme_task::boxed(async move { match reporting.await {} }));
         let (network, world) = (self.network.clone(), self.world.clone());
         NETWORK_FEED.spawn(tasks, async move {
             network.follow(world).await;
@@ -675,8 +671,8 @@ impl Server {
         let (settings, authorities) = (config.leader.clone(), self.authorities.clone());
         let (token_keys, aggregated) = (self.token_keys.clone(), self.aggregated.clone());
         let metrics = self.leader_metrics.clone();
-        tasks.spawn(async move {
-            leader::run(leadership, selection, |leadership, controllers| {
+        tasks.spawn(trireme_task::boxed(async move {
+            trireme_leader::run(leadership, selection, |leadership, controllers| {
                 LoopContext::begin(
                     registry.clone(),
                     world.clone(),
@@ -689,36 +685,36 @@ impl Server {
             })
             .await;
             Ok(())
-        });
+        }));
         let backups = self.backups.clone();
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             backups.run().await;
             Ok(())
-        });
+        }));
         let (data_keys, recovery) = (self.data_keys.clone(), self.recovery.clone());
         let leadership = self.store.leadership();
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             encryption::run(data_keys, recovery, leadership).await;
             Ok(())
-        });
+        }));
         let store = self.store.clone();
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             store.stopped().await;
             Err(ServerError::Ended {
                 what: "the store",
                 why: "see its last message".to_owned(),
             })
-        });
+        }));
         let (heartbeats, peers) = (self.heartbeats.clone(), self.peers.clone());
         let contact = self.leader_contact.clone();
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             forwarding::run(heartbeats, peers, contact).await;
             Ok(())
-        });
+        }));
         let (reports, peers) = (self.usage.clone(), self.peers.clone());
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             usage::forward(reports, peers).await;
             Ok(())
-        });
+        }));
     }
 }

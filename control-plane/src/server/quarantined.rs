@@ -8,6 +8,10 @@ use std::{pin::Pin, sync::Arc};
 use futures::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming, service::Routes};
+use trireme_apiserver::transport::{AllowedClients, BoundListener, peer_router, quarantined_router};
+use trireme_auth::caller_of;
+use trireme_base::{environment::VERSION, status::ApiError};
+use trireme_pki::{CertificateSource, server_config};
 use trireme_proto::v1::{
     FetchNodeLogsRequest, ForwardHeartbeatsRequest, ForwardHeartbeatsResponse, ForwardUsageRequest,
     ForwardUsageResponse, LogsChunk, ReadAuditRequest, ReadAuditResponse, ReadUsageRequest, ReadUsageResponse,
@@ -17,13 +21,6 @@ use trireme_proto::v1::{
 use trireme_store::{CLUSTER_REPLACED, REMOVED};
 
 use super::{ServerConfig, ServerError, ServerIdentity, directory::ServerDirectory};
-use crate::{
-    VERSION,
-    auth::caller_of,
-    pki::{CertificateSource, server_config},
-    status::ApiError,
-    transport::{AllowedClients, BoundListener, peer_router, quarantined_router},
-};
 
 /// Serves until `shutdown`.
 pub(super) async fn serve(

@@ -3,13 +3,12 @@
 use std::path::Path;
 
 use tokio_util::sync::CancellationToken;
-use trireme_store::{AsideState, kv::KeyRange};
+use trireme_cluster::backups::{BackupObjects, BackupProblem, ProblemKind, RestoreFrom, RestoredPoint};
+use trireme_kv::KeyRange;
+use trireme_pki::encryption::{RECOVERY_RECORD, RecoveryKey, RecoveryRecord};
+use trireme_store::AsideState;
 
 use super::force_new_cluster::{ForceNewClusterError, OldKeys, cluster_keys_in};
-use crate::{
-    backups::{BackupObjects, BackupProblem, ProblemKind, RestoreFrom, RestoredPoint},
-    encryption::{RECOVERY_RECORD, RecoveryKey, RecoveryRecord},
-};
 
 /// Restores the chosen state into `store_dir`. The caller removes `scratch`.
 pub(super) async fn restore_state(

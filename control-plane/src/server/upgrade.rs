@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
+use trireme_base::limits;
 use trireme_client::Switcher;
+use trireme_cluster::upgrade::Upgrader;
+use trireme_kv::metrics::Page;
 use trireme_proto::release;
-use trireme_store::{Store, metrics::Page};
+use trireme_store::Store;
 
 use super::{Server, ServerError, directory::ServerDirectory};
-use crate::{limits, upgrade::Upgrader};
 
 /// Starts the task. Returns its state, which also serves the calls about upgrades.
 pub(super) fn spawn(
@@ -29,7 +31,7 @@ pub(super) fn spawn(
         fetching: tokio::sync::Mutex::default(),
     });
     let task = upgrader.clone().run();
-    tasks.spawn(async move { match task.await {} });
+    tasks.spawn(trireme_task::boxed(async move { match task.await {} }));
     upgrader
 }
 

@@ -2,16 +2,17 @@
 //!
 //! Routes, packet filters and pods depend on the address, so the agent starts again to take a new one.
 
-use crate::network::machine;
-use crate::{limits, node};
+use crate::node;
 use std::net::{IpAddr, TcpStream, ToSocketAddrs as _};
+use trireme_network::machine;
+use trireme_node_base::limits;
 
 /// Returns the address that replaces `current`. Never returns while the machine has `current`, if a server was reached from there.
 pub(super) async fn changed(current: IpAddr, servers: Vec<String>) -> IpAddr {
     let mut watch = AddressWatch::new(current);
     loop {
         tokio::time::sleep(limits::NODE_ADDRESS_CHECK_PERIOD).await;
-        let Ok(assigned) = tokio::task::spawn_blocking(machine::addresses).await else {
+        let Ok(assigned) = trireme_task::spawn_blocking(machine::addresses).await else {
             continue;
         };
         // The list is empty if it cannot be read.
@@ -24,7 +25,7 @@ pub(super) async fn changed(current: IpAddr, servers: Vec<String>) -> IpAddr {
             let is_useful = (found == current && !current.is_loopback()) || can_replace(current, found);
             (is_useful && reaches_server(found, &servers)).then_some(found)
         };
-        match tokio::task::spawn_blocking(find).await {
+        match trireme_task::spawn_blocking(find).await {
             Ok(Some(found)) if found == current => watch.is_confirmed = true,
             Ok(Some(found)) => return found,
             Ok(None) | Err(_) => {}

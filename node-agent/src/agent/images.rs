@@ -1,11 +1,12 @@
 //! Lists the node's images in its status. The scheduler prefers nodes that have a pod's images.
 
-use crate::limits;
-use crate::runtime::{ImageInfo, Runtime};
 use std::cmp::Reverse;
 use std::sync::Arc;
 use tokio::sync::watch;
+use trireme_image::ImageInfo;
+use trireme_node_base::limits;
 use trireme_proto::api::core::v1::{ContainerImage, Node};
+use trireme_runtime::Runtime;
 
 /// Returns the largest images as the kubelet lists them, with the names that have a digest first.
 pub(super) fn listed(mut images: Vec<ImageInfo>) -> Vec<ContainerImage> {
@@ -47,8 +48,8 @@ pub(super) async fn keep_listed(runtime: Arc<dyn Runtime>, node: watch::Sender<N
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::ImageUser;
-    use crate::runtime::fake::FakeRuntime;
+    use trireme_image::ImageUser;
+    use trireme_runtime::fake::FakeRuntime;
 
     fn image(id: &str, size_bytes: u64, names: usize) -> ImageInfo {
         ImageInfo {
@@ -80,7 +81,7 @@ mod tests {
     async fn only_a_change_is_told() {
         let runtime = Arc::new(FakeRuntime::with_images(&["shop/web:1"]));
         let (sender, mut node) = watch::channel(Node::default());
-        let task = tokio::spawn(keep_listed(Arc::clone(&runtime) as _, sender));
+        let task = trireme_task::spawn(keep_listed(Arc::clone(&runtime) as _, sender));
         node.changed().await.unwrap();
         let images = node.borrow_and_update().status.clone().unwrap().images;
         assert_eq!(images[0].names, ["shop/web:1"]);

@@ -11,48 +11,50 @@ mod pods;
 mod reboot;
 mod world;
 
-pub use hollow::{HollowConfig, run_hollow};
-pub use logind::LOGIND_CONFIGURATION;
-
-use self::driver::EndPolicy;
-use crate::cgroups::{GroupDriver, GroupNames, GroupSettings, Hierarchies, PodGroups, cpu_shares};
-use crate::config::{AgentConfig, RuntimeChoice};
-use crate::events::PodEvent;
-use crate::image::provider::{CredentialProviders, ProviderError};
-use crate::image::pull_records::PullRecords;
-use crate::journal::JournalStore;
-use crate::limits;
-use crate::mounts::{unmount, unmount_below};
-use crate::network::local::SharedLocalPods;
-use crate::network::pods::{PluginDirectories, PodNetwork};
-use crate::network::state::SharedNetwork;
-use crate::network::{self, NetworkTasks};
-use crate::node::{self, Shares};
-use crate::operations::{OperationContext, Permits, Pulls, import_images};
-use crate::paths::{Layout, make_private_directory, replace_file};
-use crate::plugins::Plugins;
-use crate::pod::{NodeFacts, user_namespace};
-use crate::pressure::PressurePolicy;
-use crate::runtime::containerd::{Containerd, ContainerdConfig, ContainerdError};
-use crate::runtime::cri::CriRuntime;
-use crate::runtime::process::ProcessRuntime;
-use crate::runtime::{Runtime, RuntimeError, RuntimeVersion};
-use crate::session::connection::{Cluster, Credentials, all_addresses, join_cluster};
-use crate::session::event_recorder::EventRecorder;
-use crate::session::identity::{IdentityStore, Validity};
-use crate::time::wall_now;
-use crate::usage::operations::OperationCounts;
-use crate::volume::sub_path::SubPathWatch;
-use crate::volume::tokens::Tokens;
-use nix::fcntl::{Flock, FlockArg};
-use nix::sys::stat::Mode;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+pub use hollow::{HollowConfig, run_hollow};
+pub use logind::LOGIND_CONFIGURATION;
+use nix::fcntl::{Flock, FlockArg};
+use nix::sys::stat::Mode;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use trireme_image::provider::{CredentialProviders, ProviderError};
+use trireme_image::pull_records::PullRecords;
+use trireme_network::NetworkTasks;
+use trireme_network::local::SharedLocalPods;
+use trireme_network::pods::PodNetwork;
+use trireme_network::state::SharedNetwork;
+use trireme_node_base::cgroups::{GroupDriver, GroupNames, GroupSettings, Hierarchies, PodGroups, cpu_shares};
+use trireme_node_base::events::PodEvent;
+use trireme_node_base::limits;
+use trireme_node_base::metrics::OperationCounts;
+use trireme_node_base::mounts::{unmount, unmount_below};
+use trireme_node_base::paths::{Layout, make_private_directory, replace_file};
+use trireme_node_base::time::wall_now;
+use trireme_node_client::connection::{Cluster, Credentials, all_addresses, join_cluster};
+use trireme_node_client::event_recorder::EventRecorder;
+use trireme_node_client::identity::{IdentityStore, Validity};
+use trireme_pod::journal::JournalStore;
+use trireme_pod::pressure::PressurePolicy;
+use trireme_pod::{NodeFacts, user_namespace};
+use trireme_runtime::cni::PluginDirectories;
+use trireme_runtime::containerd::{Containerd, ContainerdConfig, ContainerdError};
+use trireme_runtime::cri::CriRuntime;
+use trireme_runtime::process::ProcessRuntime;
+use trireme_runtime::{Runtime, RuntimeError, RuntimeVersion};
+use trireme_volume::plugins::Plugins;
+use trireme_volume::sub_path::SubPathWatch;
+use trireme_volume::tokens::Tokens;
+
+use self::driver::EndPolicy;
+use crate::config::{AgentConfig, RuntimeChoice};
+use crate::node::{self, Shares};
+use crate::operations::{OperationContext, Permits, Pulls, import_images};
 
 /// OOM score adjustment of the agent, as the kubelet has it.
 const OOM_SCORE: i32 = -999;
@@ -227,7 +229,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
     plugins.prepare(&layout, is_isolated).map_err(unusable)?;
     let version = runtime.version().await?;
     // An agent that was killed can leave some.
-    crate::paths::remove_tree(&layout.arriving_images()).map_err(unusable)?;
+    trireme_node_base::paths::remove_tree(&layout.arriving_images()).map_err(unusable)?;
     import_operator_images(config, &layout, runtime.as_ref()).await;
     let cluster = Cluster::new(&credentials, Some(store), config.register_node)?;
     let cluster = cluster
@@ -278,7 +280,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
     let (network, local_pods) = (SharedNetwork::default(), SharedLocalPods::default());
     let events = EventRecorder::default();
     let counts = OperationCounts::default();
-    let (tasks, policies) = network::start(config, &network, &local_pods, &events, &counts);
+    let (tasks, policies) = trireme_network::start(&config.network_config(), &network, &local_pods, &events, &counts);
     let pod_network = config.connects_pods().then(|| PodNetwork {
         node: config.node_name.clone(),
         instance: config.instance(),
@@ -288,7 +290,7 @@ async fn start(config: &AgentConfig) -> Result<Started, AgentError> {
         tunnel: config.tunnel,
         stranded: tokio::sync::watch::Sender::default(),
     });
-    let rebooted = reboot::event(layout.root(), &config.node_name, &crate::time::boot_id());
+    let rebooted = reboot::event(layout.root(), &config.node_name, &trireme_node_base::time::boot_id());
     if let Some(event) = rebooted.map_err(unusable)? {
         events.tell_of_node(event);
     }
@@ -353,7 +355,7 @@ fn pod_processes_max(config: &AgentConfig) -> Option<i64> {
 }
 
 fn share_of_processes(percent: i64) -> Option<i64> {
-    Some(crate::usage::processes()?.capacity * percent / 100)
+    Some(trireme_stats::processes()?.capacity * percent / 100)
 }
 
 /// Creates the control group of all pods, with what the machine has for them.
@@ -418,7 +420,7 @@ fn open_data_directory(config: &AgentConfig, layout: &Layout) -> Result<Flock<st
     } else {
         0o700
     };
-    let marks = crate::paths::volume_marks(&layout.volumes());
+    let marks = trireme_node_base::paths::volume_marks(&layout.volumes());
     for directory in [layout.root().to_owned(), layout.pods(), layout.volumes(), marks] {
         make_private_directory(&directory).map_err(unusable)?;
         let permissions = std::os::unix::fs::PermissionsExt::from_mode(mode);
@@ -549,7 +551,10 @@ async fn prepare_pulls(config: &AgentConfig, layout: &Layout, runtime: &dyn Runt
         records.repair(&images);
         records.retain(&images.into_iter().map(|image| image.id).collect());
     }
-    let directories = [layout.kubelet().root(), crate::kubelet_directory::STANDARD.as_ref()];
+    let directories = [
+        layout.kubelet().root(),
+        trireme_node_base::kubelet_directory::STANDARD.as_ref(),
+    ];
     Ok(Pulls::new(records, providers.with_docker_config(&directories)))
 }
 
@@ -588,7 +593,7 @@ pub async fn teardown(config: &AgentConfig) -> Result<(), AgentError> {
         }
         None => {
             removed?;
-            for place in crate::volume::image::all_mounted(&layout) {
+            for place in trireme_volume::image::all_mounted(&layout) {
                 runtime.release_image(&place).await?;
             }
         }
@@ -600,7 +605,7 @@ pub async fn teardown(config: &AgentConfig) -> Result<(), AgentError> {
             .await
             .map_err(AgentError::ControlGroups)?;
     }
-    network::remove(config);
+    trireme_network::remove(&config.network_config());
     if config.connects_pods() {
         PodNetwork::remove(&config.instance()).map_err(AgentError::Interfaces)?;
         if matches!(config.runtime, RuntimeChoice::Cri { .. }) {
@@ -630,7 +635,7 @@ async fn remove_sandboxes(runtime: &Arc<dyn Runtime>) -> Result<(), RuntimeError
     let deadline = Instant::now() + limits::TEARDOWN_TIMEOUT;
     for sandbox in runtime.inventory().await?.sandboxes {
         let (runtime, permits) = (Arc::clone(runtime), Arc::clone(&permits));
-        removals.spawn(async move {
+        removals.spawn(trireme_task::boxed(async move {
             let _permit = permits.acquire().await.ok();
             let removal = runtime.remove_sandbox(&sandbox.id);
             let removed = match tokio::time::timeout_at(deadline, removal).await {
@@ -644,7 +649,7 @@ async fn remove_sandboxes(runtime: &Arc<dyn Runtime>) -> Result<(), RuntimeError
                 tracing::warn!(pod = %sandbox.pod, error = error.one_line(), "the container runtime cannot remove a pod");
             }
             removed
-        });
+        }));
     }
     let removed = removals.join_all().await;
     removed.into_iter().collect()
@@ -672,8 +677,7 @@ mod tests {
 
     #[test]
     fn a_teardown_leaves_the_disks_of_others() {
-        if !nix::unistd::geteuid().is_root() {
-            eprintln!("NOT TESTED: mounting needs root");
+        if !trireme_require::root() {
             return;
         }
         let directory = tempfile::tempdir().unwrap();
@@ -686,7 +690,7 @@ mod tests {
             .current_dir(&root)
             .status();
         let unmounted = unmount_own(&Layout::new(root.clone()));
-        let mut left = crate::mounts::below(&root).unwrap();
+        let mut left = trireme_node_base::mounts::below(&root).unwrap();
         unmount_below(&root).unwrap();
         unmounted.unwrap();
         assert!(status.unwrap().success());
@@ -700,7 +704,7 @@ mod tests {
     #[test]
     fn no_pod_gets_all_process_ids() {
         let mut config = AgentConfig::new("n", "/data", Vec::new());
-        assert!(pod_processes_max(&config).unwrap() < crate::usage::processes().unwrap().capacity);
+        assert!(pod_processes_max(&config).unwrap() < trireme_stats::processes().unwrap().capacity);
         config.pod_processes_max = Some(7);
         assert_eq!(pod_processes_max(&config), Some(7));
     }

@@ -1,27 +1,26 @@
 //! State of each pod between two decisions.
 
-use crate::events::statuses;
-use crate::journal::PodJournal;
-use crate::limits;
 use crate::operations::{
     IMAGE_INSPECT_ERROR, OrderFailure, OrderOutcome, ProbeQueue, SaveTurn, Target, Targets, VOLUME_NOT_MOUNTED,
     retry_delay,
 };
-use crate::pod::containers::may_run;
-use crate::pod::machine::{allowed_grace, grace_seconds};
-use crate::pod::probe::{ProbeKind, ProbeState};
-use crate::pod::resize::{self, Grants};
-use crate::pod::spec::{all_containers, spec_of};
-use crate::pod::{Failure, Goal, ImageObservation, Observed, Operation, Scope, VolumeObservation};
-use crate::runtime::{ContainerInfo, ContainerState, PodIdentity, SandboxState};
-use crate::time::{Now, Tick};
-use crate::volume::used_volumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::task::AbortHandle;
+use trireme_node_base::events::statuses;
+use trireme_node_base::limits;
+use trireme_node_base::pod_spec::{PodIdentity, all_containers, spec_of};
+use trireme_node_base::time::{Now, Tick};
+use trireme_pod::journal::PodJournal;
+use trireme_pod::machine::{allowed_grace, grace_seconds};
+use trireme_pod::probe::{ProbeKind, ProbeState};
+use trireme_pod::resize::Grants;
+use trireme_pod::volumes::used_volumes;
+use trireme_pod::{Failure, Goal, ImageObservation, Observed, Operation, Scope, VolumeObservation, resize};
 use trireme_proto::api::core::v1::{Container, Pod, PodStatus};
+use trireme_runtime::{ContainerInfo, ContainerState, SandboxState, may_run};
 
 /// One pod of this node.
 #[derive(Debug, Default)]
@@ -600,12 +599,12 @@ fn shown_fields(pod: &Pod) -> Option<[&BTreeMap<String, String>; 2]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::{EndedByNode, Finish};
-    use crate::runtime::{ContainerConfig, Mount, Propagation};
-    use crate::time::Moment;
     use std::time::Duration;
+    use trireme_node_base::time::Moment;
+    use trireme_pod::journal::{EndedByNode, Finish};
     use trireme_proto::api::core::v1::{ContainerStatus, Lifecycle, LifecycleHandler, PodSpec, Probe};
     use trireme_proto::api::meta::v1::ObjectMeta;
+    use trireme_runtime::{ContainerConfig, Mount, Propagation};
 
     /// Returns a pod with a running container that an earlier agent has reported as started and ready.
     fn adopted(container: &Container, id: &str) -> PodState {
@@ -711,7 +710,7 @@ mod tests {
             operation: prepare.cloned(),
             journal: PodJournal::default(),
             turn: SaveTurn::default(),
-            abort: tokio::spawn(async {}).abort_handle(),
+            abort: trireme_task::spawn(async {}).abort_handle(),
             kill_at: None,
         };
         state.busy.insert(Scope::Volumes, busy);
@@ -748,7 +747,7 @@ mod tests {
                 operation: Some(start),
                 journal: PodJournal::default(),
                 turn: SaveTurn::default(),
-                abort: tokio::spawn(async {}).abort_handle(),
+                abort: trireme_task::spawn(async {}).abort_handle(),
                 kill_at: None,
             };
             let mut state = PodState::new(PodIdentity::default());
@@ -765,7 +764,7 @@ mod tests {
             operation: None,
             journal: PodJournal::default(),
             turn: SaveTurn::default(),
-            abort: tokio::spawn(async {}).abort_handle(),
+            abort: trireme_task::spawn(async {}).abort_handle(),
             kill_at: None,
         };
         state.busy.insert(Scope::Container("main".to_owned()), start);
@@ -822,7 +821,7 @@ mod tests {
                 }),
                 journal: PodJournal::default(),
                 turn: SaveTurn::default(),
-                abort: tokio::spawn(async {}).abort_handle(),
+                abort: trireme_task::spawn(async {}).abort_handle(),
                 kill_at: None,
             };
             state.busy.insert(Scope::Container(String::new()), busy);
@@ -905,7 +904,7 @@ mod tests {
                 operation: None,
                 journal: PodJournal::default(),
                 turn: SaveTurn::default(),
-                abort: tokio::spawn(async {}).abort_handle(),
+                abort: trireme_task::spawn(async {}).abort_handle(),
                 kill_at: None,
             };
             state.busy.insert(scope, busy);
@@ -927,7 +926,7 @@ mod tests {
                 operation: Some(operation),
                 journal: PodJournal::default(),
                 turn: SaveTurn::default(),
-                abort: tokio::spawn(async {}).abort_handle(),
+                abort: trireme_task::spawn(async {}).abort_handle(),
                 kill_at: None,
             };
             state.busy.insert(scope, busy);

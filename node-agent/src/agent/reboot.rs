@@ -1,9 +1,9 @@
 //! Notices that the machine was restarted since the last agent ran.
 
-use crate::events::PodEvent;
-use crate::paths::replace_file;
 use std::io;
 use std::path::Path;
+use trireme_node_base::events::PodEvent;
+use trireme_node_base::paths::replace_file;
 
 const FILE_NAME: &str = "boot-id";
 const FILE_MODE: u32 = 0o600;

@@ -1,12 +1,12 @@
 //! The node's assignments: its pods, the objects that they name, and the volumes that the node must remove.
 
-use crate::plugins::csi::volume::attaches;
-use crate::pod::References;
-use crate::runtime::PodIdentity;
 use crate::session::{AssignmentChange, Removal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
+use trireme_node_base::pod_spec::PodIdentity;
+use trireme_pod::References;
+use trireme_pod::volumes::csi::attaches;
 use trireme_proto::api::core::v1::{PersistentVolume, Pod};
 use trireme_proto::api::meta::v1::ObjectMeta;
 use trireme_proto::v1::AssignedKind;

@@ -4,8 +4,8 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    if let Some(exit) = trireme_node_agent::plugin_main() {
+    if let Some(exit) = trireme_network::pods::plugin_main() {
         return exit;
     }
-    trireme_node_agent::shim_main(std::env::args_os().skip(1))
+    trireme_runtime::process::shim_main(std::env::args_os().skip(1))
 }

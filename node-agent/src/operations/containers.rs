@@ -2,17 +2,7 @@
 
 use super::permits::{Permit, Uninterrupted};
 use super::{OperationContext, Order, OrderFailure, failure, of_runtime};
-use crate::events::PodEvent;
 use crate::hooks;
-use crate::limits;
-use crate::mounts::is_mount_point;
-use crate::paths::blocking;
-use crate::plugins::devices::DeviceError;
-use crate::pod::machine::{grace_seconds, is_sidecar};
-use crate::pod::spec::{all_containers, spec_of};
-use crate::pod::{CREATE_CONTAINER_ERROR, hosts};
-use crate::runtime::{ContainerConfig, ImageDetails, ImageUser, SandboxConfig, Security, SecurityProfile};
-use crate::volume::{self, local_disk, nfs::NfsMount, persistent::Place};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
@@ -20,7 +10,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use trireme_image::ImageUser;
+use trireme_node_base::events::PodEvent;
+use trireme_node_base::limits;
+use trireme_node_base::mounts::is_mount_point;
+use trireme_node_base::paths::blocking;
+use trireme_node_base::pod_spec::{all_containers, is_sidecar, spec_of};
+use trireme_pod::machine::grace_seconds;
+use trireme_pod::volumes::Place;
+use trireme_pod::volumes::nfs::NfsMount;
+use trireme_pod::{CREATE_CONTAINER_ERROR, hosts};
 use trireme_proto::api::core::v1::{Container, LifecycleHandler, SeLinuxOptions};
+use trireme_runtime::{ContainerConfig, ImageDetails, SandboxConfig, Security, SecurityProfile};
+use trireme_volume::local_disk;
+use trireme_volume::plugins::devices::DeviceError;
 
 /// Reason for which the node ends a pod that it had accepted too early.
 pub(crate) const UNEXPECTED_ADMISSION_ERROR: &str = "UnexpectedAdmissionError";
@@ -122,7 +125,7 @@ impl OperationContext {
             .filter(|mount| mount.host_path.parent() == Some(&volumes))
         {
             let directory = mount.host_path.clone();
-            let checked = blocking(move || volume::persistent::is_made(&directory)).await;
+            let checked = blocking(move || trireme_volume::persistent::is_made(&directory)).await;
             checked.map_err(|error| failure("CreateContainerConfigError", error.to_string()))?;
         }
         Ok(())
@@ -147,12 +150,13 @@ impl OperationContext {
             for volume in volumes.filter(|volume| mounted.contains(&volume.name)) {
                 let name = &volume.name;
                 let export = NfsMount::of(&references, &layout, &identity, volume).map(Place::Nfs);
-                let Some(place) = export.or_else(|| volume::claimed_place(&references, &layout, &identity, volume))
+                let Some(place) =
+                    export.or_else(|| trireme_volume::claimed_place(&references, &layout, &identity, volume))
                 else {
                     continue;
                 };
                 let is_usable = match &place {
-                    place if volume::is_missing(place) => Ok(false),
+                    place if trireme_volume::is_missing(place) => Ok(false),
                     Place::Nfs(export) => is_mount_point(&export.path),
                     Place::Local(directory) => {
                         let pod_directory = layout.pod(&identity.uid).map_err(io::Error::other)?;
@@ -346,8 +350,8 @@ impl OperationContext {
         let directory = self.layout.pod(&order.identity.uid);
         let directory = directory.map_err(|error| unusable(&error))?;
         let (is_isolated, watch) = (self.node.isolates_files(), self.sub_paths.clone());
-        let resolved = tokio::task::spawn_blocking(move || {
-            let resolved = volume::sub_path::resolve(&mut container, &directory, is_isolated);
+        let resolved = trireme_task::spawn_blocking(move || {
+            let resolved = trireme_volume::sub_path::resolve(&mut container, &directory, is_isolated);
             // This thread goes on if the start is aborted.
             watch.wake();
             resolved.map(|()| container)
@@ -365,7 +369,7 @@ impl OperationContext {
             return;
         };
         let name = name.to_owned();
-        let released = tokio::task::spawn_blocking(move || volume::sub_path::release(&directory, &name));
+        let released = trireme_task::spawn_blocking(move || trireme_volume::sub_path::release(&directory, &name));
         if let Ok(Err(error)) = released.await {
             tracing::warn!(pod = %order.identity, %error, "cannot unmount a subPath; it stays until the pod is removed");
         }
@@ -443,10 +447,10 @@ impl OperationContext {
             for id in ids {
                 let (context, order, guard) = (self.clone(), Arc::clone(&order), Arc::clone(&guard));
                 let before = before.clone();
-                stops.spawn(async move {
+                stops.spawn(trireme_task::boxed(async move {
                     let _guard = guard;
                     context.stop_container(&order, &id, grace, before).await
-                });
+                }));
             }
             before = Some(ended);
         }
@@ -555,10 +559,10 @@ impl OperationContext {
         };
         let of_host = std::fs::read_to_string(hosts::CONTAINER_PATH).unwrap_or_default();
         let content = hosts::content(pod, &order.pod_addresses, &self.cluster_domain(), &of_host);
-        if volume::holds(&mount.host_path, content.as_bytes()) {
+        if trireme_volume::holds(&mount.host_path, content.as_bytes()) {
             return Ok(());
         }
-        volume::write_in_place(&mount.host_path, content.as_bytes()).map_err(|error| {
+        trireme_volume::write_in_place(&mount.host_path, content.as_bytes()).map_err(|error| {
             failure(
                 "CreateContainerConfigError",
                 format!("cannot write the pod's hosts file: {error}"),
@@ -572,7 +576,8 @@ impl OperationContext {
             return Ok(());
         };
         let mounts = container.mounts.clone();
-        let made = tokio::task::spawn_blocking(move || volume::nested::make_places(spec_of(&pod), &mounts)).await;
+        let made =
+            trireme_task::spawn_blocking(move || trireme_volume::nested::make_places(spec_of(&pod), &mounts)).await;
         made.map_err(io::Error::other).and_then(|made| made).map_err(|error| {
             let message = format!("cannot make the place for a volume within another one: {error}");
             failure("CreateContainerConfigError", message)

@@ -1,14 +1,14 @@
 //! Limits on concurrent operations over all pods. Slow kinds of work have their own limit, so that they do not delay
 //! the rest.
 
-use crate::limits;
-use crate::per_namespace::PerNamespace;
-use crate::pod::Operation;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, RwLock, RwLockReadGuard, Semaphore};
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
+use trireme_node_base::limits;
+use trireme_node_base::per_namespace::PerNamespace;
+use trireme_pod::Operation;
 
 /// Delays the agent's stop while it is held.
 pub(super) type Uninterrupted<'a> = RwLockReadGuard<'a, ()>;
@@ -97,7 +97,7 @@ impl Permits {
             .get_or_make(namespace, Mutex::default)
             .lock_owned()
             .await;
-        tokio::task::spawn_blocking(move || {
+        trireme_task::spawn_blocking(move || {
             let _turn = turn;
             work()
         })
@@ -135,7 +135,7 @@ async fn take(semaphore: &Arc<Semaphore>, with: Option<OwnedSemaphorePermit>, pe
     let Ok(permit) = Arc::clone(semaphore).acquire_owned().await else {
         return Permit(None);
     };
-    let held = tokio::spawn(async move {
+    let held = trireme_task::spawn(async move {
         tokio::time::sleep(period).await;
         drop((permit, with));
     });

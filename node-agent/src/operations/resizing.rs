@@ -1,9 +1,9 @@
 //! Changes CPU and memory of running containers.
 
 use super::{OperationContext, Order, OrderFailure, failure, of_runtime};
-use crate::pod::resize::{self, Resized};
-use crate::pod::spec::spec_of;
-use crate::usage;
+use trireme_node_base::pod_spec::spec_of;
+use trireme_pod::resize;
+use trireme_pod::resize::Resized;
 
 /// Reason of a failed change.
 const REASON: &str = "ResizeError";
@@ -86,7 +86,7 @@ impl OperationContext {
             |other: &&Resized| !other.id.is_empty() && (change.name == resize::POD || other.id == change.id);
         let mut used = 0;
         for container in changes.iter().filter(is_counted) {
-            used += usage::memory_of(self.runtime.as_ref(), &container.id).await?;
+            used += trireme_stats::memory_of(self.runtime.as_ref(), &container.id).await?;
         }
         Some(used)
     }

@@ -1,22 +1,24 @@
 //! Resolves the variables of a container that starts: also those of services, and those that init containers have written to files.
 
 use super::{OperationContext, Order, OrderFailure, failure};
-use crate::limits;
-use crate::network::state::SharedNetwork;
-use crate::paths::{join_component, open_shared};
-use crate::pod::env::{Budget, ConfigProblem, Context, StartVariables};
-use crate::pod::env_file::{self, EnvFiles};
-use crate::pod::resources::is_static;
-use crate::pod::service_env;
-use crate::pod::spec::{Words, debug_containers, mount_path, spec_of};
-use crate::runtime::{ContainerConfig, json_bytes};
+use crate::operations::service_env;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::sync::Arc;
+use trireme_network::state::SharedNetwork;
+use trireme_node_base::limits;
+use trireme_node_base::paths::{join_component, open_shared};
+use trireme_node_base::pod_spec::spec_of;
+use trireme_node_base::resources::is_static;
+use trireme_pod::env::{Budget, ConfigProblem, Context, StartVariables};
+use trireme_pod::env_file;
+use trireme_pod::env_file::EnvFiles;
+use trireme_pod::spec::{Words, debug_containers, mount_path};
 use trireme_proto::api::core::v1::{Container, FileKeySelector, Pod};
+use trireme_runtime::{ContainerConfig, json_bytes};
 
 /// Returns the files that a container's variables refer to.
 fn selectors(container: &Container) -> Vec<FileKeySelector> {

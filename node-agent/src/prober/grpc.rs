@@ -19,7 +19,7 @@ pub(super) async fn check(check: &GrpcAction, address: Option<IpAddr>) -> Result
     let unreachable = |error: tonic::transport::Error| {
         format!(
             "failed to connect service \"{address}\": {}",
-            crate::error_chain(&error)
+            trireme_node_base::message::error_chain(&error)
         )
     };
     // Use a new connection for each probe, to detect a server that accepts no more connections.

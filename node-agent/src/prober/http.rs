@@ -3,11 +3,11 @@
 use super::response::Response;
 use super::url::Url;
 use super::{Failure, Pass, connect, host_of, port_number, tls};
-use crate::limits::PROBE_REQUEST_MAX_BYTES;
 use prost::Message as _;
 use std::io;
 use std::net::IpAddr;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use trireme_node_base::limits::PROBE_REQUEST_MAX_BYTES;
 use trireme_proto::api::core::v1::{Container, HttpGetAction};
 
 /// Maximum number of requests that follow from redirects, the first one included. It is that of the kubelet.

@@ -2,9 +2,9 @@
 //!
 //! The body is read although nothing depends on it. A connection that is closed earlier makes the program's next write fail.
 
-use crate::limits::{PROBE_INTERIM_RESPONSES_MAX, PROBE_QUICK_READS_MAX, PROBE_READ_PAUSE};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
+use trireme_node_base::limits::{PROBE_INTERIM_RESPONSES_MAX, PROBE_QUICK_READS_MAX, PROBE_READ_PAUSE};
 
 /// Length of a response up to the end of its status, such as `HTTP/1.1 200`.
 const STATUS_BYTES: usize = 12;

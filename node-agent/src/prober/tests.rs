@@ -1,17 +1,18 @@
 //! Tests probes against servers on the loopback interface.
 
 use super::*;
-use crate::runtime::fake::FakeRuntime;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
-use tokio_rustls::rustls::{self, pki_types::PrivateKeyDer};
+use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use tokio_rustls::rustls::{self};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic_health::ServingStatus;
 use trireme_proto::api::core::v1::{
     ContainerPort, ExecAction, GrpcAction, HttpGetAction, HttpHeader, ProbeHandler, TcpSocketAction,
 };
+use trireme_runtime::fake::FakeRuntime;
 
 const LOOPBACK: Option<IpAddr> = Some(IpAddr::V4(Ipv4Addr::LOCALHOST));
 
@@ -36,7 +37,7 @@ fn container() -> Container {
 async fn serve(answer: &'static str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut buffer = [0; 1024];
             let _ = stream.read(&mut buffer).await;
@@ -114,7 +115,7 @@ async fn http_answers_are_judged_by_their_status() {
 async fn serve_redirects(locations: &'static [(&'static str, &'static str)]) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut buffer = [0; 1024];
             let count = stream.read(&mut buffer).await.unwrap();
@@ -216,7 +217,7 @@ async fn serve_tls(answer: &'static str) -> u16 {
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         let mut kept = Vec::new();
         while let Ok((stream, _)) = listener.accept().await {
             let Ok(mut stream) = acceptor.accept(stream).await else {
@@ -291,7 +292,7 @@ async fn grpc_services_are_asked_for_their_health() {
         .await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    tokio::spawn(
+    trireme_task::spawn(
         tonic::transport::Server::builder()
             .add_service(health)
             .serve_with_incoming(TcpListenerStream::new(listener)),
@@ -318,7 +319,7 @@ async fn what_speaks_no_grpc_is_not_healthy() {
     // A server without a health service.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    tokio::spawn(
+    trireme_task::spawn(
         tonic::transport::Server::builder()
             .add_routes(tonic::service::Routes::default())
             .serve_with_incoming(TcpListenerStream::new(listener)),

@@ -1,14 +1,14 @@
 //! Receives the assignment stream: first the complete set, then differences.
 
-use super::connection::{CallError, Cluster};
 use super::pod_budget::{Fit, PodBudget};
-use super::reconnect::Attempts;
 use super::{AssignmentChange, Removal, SessionEvent};
-use crate::limits;
 use prost::Message as _;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
+use trireme_node_base::limits;
+use trireme_node_client::connection::{CallError, Cluster};
+use trireme_node_client::reconnect::Attempts;
 use trireme_proto::api::certificates::v1beta1::ClusterTrustBundle;
 use trireme_proto::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, Secret};
 use trireme_proto::api::node::v1::RuntimeClass;

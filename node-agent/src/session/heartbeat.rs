@@ -1,13 +1,14 @@
 //! Session stream: registers the node, sends heartbeats and resource usage, and receives requests.
 
-use super::connection::{CallError, Cluster};
-use super::{Health, NodeReports, SessionEvent, bounded_period, program, reconnect};
-use crate::limits;
+use super::{Health, NodeReports, SessionEvent, bounded_period, program};
 use prost::Message as _;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
+use trireme_node_base::limits;
+use trireme_node_client::connection::{CallError, Cluster};
+use trireme_node_client::reconnect;
 use trireme_proto::NODE_DELETED_METADATA;
 use trireme_proto::api::core::v1::Node;
 use trireme_proto::api::storage::v1::CsiNode;
@@ -44,7 +45,7 @@ pub(super) async fn run(
             };
             let delay = reconnect::delay_after_refusals(refusals);
             tracing::warn!(
-                error = crate::error_chain(&error),
+                error = trireme_node_base::message::error_chain(&error),
                 delay_ms = delay.as_millis(),
                 "the cluster refuses this node"
             );
@@ -59,7 +60,7 @@ pub(super) async fn run(
         };
         let delay = reconnect::delay(failures);
         tracing::info!(
-            error = crate::error_chain(&error),
+            error = trireme_node_base::message::error_chain(&error),
             delay_ms = delay.as_millis(),
             "the session ended"
         );
@@ -153,7 +154,7 @@ async fn converse(
                             return Err(CallError::Ended);
                         }
                         Err(error) => {
-                            let error = crate::error_chain(&error);
+                            let error = trireme_node_base::message::error_chain(&error);
                             return Err(CallError::Malformed(format!("no certificate of the new authority: {error}")));
                         }
                     }
@@ -169,7 +170,7 @@ async fn converse(
                 }
                 Some(session_response::Message::SwitchProgram(order)) => {
                     // The transfer must not hold up heartbeats, and has a connection of its own.
-                    tokio::spawn(program::follow(cluster.clone(), server.to_owned(), order));
+                    trireme_task::spawn(program::follow(cluster.clone(), server.to_owned(), order));
                 }
                 // A newer server may send unknown messages.
                 None => {}

@@ -1,9 +1,5 @@
 //! Serves a node's images on a stream: lists, imports, removes and exports them.
 
-use crate::image::pull_records::PullRecords;
-use crate::image::{Archive, ImageError, oci_architecture, runtime_name, short_name};
-use crate::limits;
-use crate::runtime::{Frame, ImageInfo, Runtime, StreamEnds};
 use prost::Message as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +8,11 @@ use tempfile::NamedTempFile;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use trireme_image::pull_records::PullRecords;
+use trireme_image::{Archive, ImageError, ImageInfo, oci_architecture, runtime_name, short_name};
+use trireme_node_base::limits;
 use trireme_proto::v1::{ImageAction, ImageOperation, NodeImage, NodeImages, StreamChannel, StreamData, StreamOutcome};
+use trireme_runtime::{Frame, Runtime, StreamEnds};
 
 /// Size of the pieces in which results are sent, in bytes.
 const PIECE_BYTES: usize = 32 * 1024;
@@ -62,7 +62,7 @@ impl ImageService {
         let archive = self.scratch_file()?;
         receive(input, archive.path()).await?;
         let path = archive.path().to_owned();
-        let checked = tokio::task::spawn_blocking(move || check(&path)).await;
+        let checked = trireme_task::spawn_blocking(move || check(&path)).await;
         checked.map_err(|error| error.to_string())??;
         let names = self.runtime.import_image(archive.path()).await;
         let mut images = Vec::new();
@@ -135,8 +135,8 @@ impl ImageService {
     }
 
     fn scratch_file(&self) -> Result<NamedTempFile, String> {
-        let made =
-            crate::paths::make_private_directory(&self.scratch).and_then(|()| NamedTempFile::new_in(&self.scratch));
+        let made = trireme_node_base::paths::make_private_directory(&self.scratch)
+            .and_then(|()| NamedTempFile::new_in(&self.scratch));
         made.map_err(|error| format!("cannot create a file in {}: {error}", self.scratch.display()))
     }
 }
@@ -189,7 +189,7 @@ async fn receive(mut input: mpsc::Receiver<Frame>, path: &Path) -> Result<(), St
 fn check(archive: &Path) -> Result<(), String> {
     let images = Archive::open(archive).and_then(|archive| archive.images());
     let own = oci_architecture();
-    for image in images.map_err(|error: ImageError| crate::error_chain(&error))? {
+    for image in images.map_err(|error: ImageError| trireme_node_base::message::error_chain(&error))? {
         let name = image
             .names
             .first()

@@ -2,15 +2,15 @@
 //!
 //! Each log has a connection of its own: unread lines fill only that connection, and never hold up the node's heartbeats.
 
-use super::connection::Cluster;
-use crate::limits::LOG_FRAME_MAX_BYTES;
-use crate::log_watch::LogWatch;
-use crate::logs::{LogOptions, LogReader};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
+use trireme_node_base::limits::LOG_FRAME_MAX_BYTES;
+use trireme_node_base::log_watch::LogWatch;
+use trireme_node_base::logs::{LogOptions, LogReader};
+use trireme_node_client::connection::Cluster;
 use trireme_proto::v1;
 
 /// Maximum number of queued frames.

@@ -5,30 +5,25 @@
 //! of them makes decisions about pods.
 
 mod assignments;
-pub(crate) mod connection;
-pub(crate) mod event_recorder;
 mod heartbeat;
-pub(crate) mod identity;
 mod image_stream;
 mod log_stream;
 mod network;
 mod pod_budget;
 mod pod_stream;
 mod program;
-mod reconnect;
 pub(crate) mod reporter;
 
 pub(crate) use image_stream::ImageService;
 pub(crate) use log_stream::{LogJob, RunningContainers, send as send_logs};
 pub(crate) use pod_stream::{StreamJob, StreamSource, serve as serve_stream};
-
-use crate::limits;
-use crate::network::state::SharedNetwork;
-use connection::Cluster;
-use event_recorder::EventRecorder;
 use reporter::Reporter;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use trireme_network::state::SharedNetwork;
+use trireme_node_base::limits;
+use trireme_node_client::connection::Cluster;
+use trireme_node_client::event_recorder::EventRecorder;
 use trireme_proto::api::certificates::v1beta1::ClusterTrustBundle;
 use trireme_proto::api::core::v1::{ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret};
 use trireme_proto::api::node::v1::RuntimeClass;
@@ -130,9 +125,15 @@ pub(crate) fn start(
     let events = recorder
         .clone()
         .run(cluster.clone(), is_registered.clone(), name.unwrap_or_default());
-    tasks.spawn(events);
-    tasks.spawn(network::run(cluster.clone(), is_registered, network.clone()));
-    tasks.spawn(identity::renew_forever(cluster.clone()));
+    tasks.spawn(trireme_task::boxed(events));
+    tasks.spawn(trireme_task::boxed(network::run(
+        cluster.clone(),
+        is_registered,
+        network.clone(),
+    )));
+    tasks.spawn(trireme_task::boxed(trireme_node_client::identity::renew_forever(
+        cluster.clone(),
+    )));
     tasks
 }
 
@@ -146,9 +147,19 @@ pub(crate) fn start_essentials(
 ) -> (JoinSet<()>, watch::Receiver<bool>) {
     let mut tasks = JoinSet::new();
     let (registered, is_registered) = watch::channel(false);
-    tasks.spawn(heartbeat::run(cluster.clone(), (reports, registered), events.clone()));
-    tasks.spawn(assignments::run(cluster.clone(), is_registered.clone(), events.clone()));
-    tasks.spawn(reporter.clone().run(cluster.clone(), events.clone()));
+    tasks.spawn(trireme_task::boxed(heartbeat::run(
+        cluster.clone(),
+        (reports, registered),
+        events.clone(),
+    )));
+    tasks.spawn(trireme_task::boxed(assignments::run(
+        cluster.clone(),
+        is_registered.clone(),
+        events.clone(),
+    )));
+    tasks.spawn(trireme_task::boxed(
+        reporter.clone().run(cluster.clone(), events.clone()),
+    ));
     (tasks, is_registered)
 }
 

@@ -4,11 +4,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::WatchStream;
+use trireme_network::state::SharedNetwork;
+use trireme_node_client::connection::{CallError, Cluster};
+use trireme_node_client::reconnect::Attempts;
 use trireme_proto::v1;
-
-use super::connection::{CallError, Cluster};
-use super::reconnect::Attempts;
-use crate::network::state::SharedNetwork;
 
 /// Keeps `network` up to date for as long as the agent runs, while the node is registered.
 pub(super) async fn run(cluster: Cluster, mut is_registered: watch::Receiver<bool>, network: SharedNetwork) {

@@ -3,12 +3,13 @@
 //! A decoded pod can take a hundred times its encoded size, and any number of pods can name a node. Of a pod beyond the limit, the
 //! agent keeps only what it needs to end the pod and to report that. Of an ended pod beyond the limit, it keeps nothing.
 
-use crate::limits::ASSIGNED_PODS_PER_NAMESPACE_MAX_BYTES;
 use crate::static_pods::MIRROR;
 use std::collections::BTreeMap;
+use trireme_node_base::limits::ASSIGNED_PODS_PER_NAMESPACE_MAX_BYTES;
 use trireme_proto::api::core::v1::{Container, EphemeralContainerCommon, Pod, PodSpec};
 use trireme_proto::api::meta::v1::ObjectMeta;
-use trireme_proto::{schema, structure::structure_bytes};
+use trireme_proto::schema;
+use trireme_proto::structure::structure_bytes;
 
 /// Estimated memory of the whole pods that the agent has.
 #[derive(Debug, Default)]
@@ -79,7 +80,7 @@ impl PodBudget {
 /// Keeps only the name of a new pod, because any number of them can arrive. Of a started one, also keeps what its end, its status and
 /// its network policies depend on.
 fn cut_down(pod: &mut Pod, is_started: bool) {
-    let short = |(name, hash)| (name, crate::shortened(hash));
+    let short = |(name, hash)| (name, trireme_node_base::message::shortened(hash));
     pod.metadata = pod.metadata.take().map(|mut whole| ObjectMeta {
         labels: if is_started { whole.labels } else { BTreeMap::new() },
         annotations: whole.annotations.remove_entry(MIRROR).map(short).into_iter().collect(),

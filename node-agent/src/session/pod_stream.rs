@@ -3,18 +3,18 @@
 //! Each stream has a connection of its own: unread data fills only that connection, and never holds up the
 //! node's heartbeats and assignments.
 
-use super::connection::{CallError, Cluster};
 use super::image_stream::ImageService;
 use crate::documents::Documents;
-use crate::limits;
 use crate::prober;
-use crate::runtime::{Frame, Runtime, StreamEnds, StreamRun, StreamTo, carry};
 use futures::{FutureExt as _, StreamExt as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use trireme_node_base::limits;
+use trireme_node_client::connection::{CallError, Cluster};
 use trireme_proto::v1::{ImageAction, StreamAnswer, StreamFrame};
+use trireme_runtime::{Frame, Runtime, StreamEnds, StreamRun, StreamTo, carry};
 
 /// A requested stream.
 #[derive(Debug)]
@@ -81,7 +81,10 @@ fn framed(frame: Frame) -> StreamFrame {
 pub(crate) async fn serve(cluster: Cluster, runtime: Arc<dyn Runtime>, job: StreamJob) {
     if let Err(error) = try_serve(&cluster, runtime.as_ref(), job).await {
         // The server has told the user.
-        tracing::debug!(error = crate::error_chain(&error), "a stream into a pod was not opened");
+        tracing::debug!(
+            error = trireme_node_base::message::error_chain(&error),
+            "a stream into a pod was not opened"
+        );
     }
 }
 

@@ -1,8 +1,8 @@
 //! Follows a server's order to run another program.
 
-use super::connection::Cluster;
 use futures::TryStreamExt as _;
 use trireme_client::programs::ProgramError;
+use trireme_node_client::connection::Cluster;
 use trireme_proto::v1::{ProgramOrder, ProgramRequest};
 
 /// Fetches the program from the server that has sent the order, and passes the order on.

@@ -1,15 +1,17 @@
 //! Reports pod statuses to the cluster: the latest of each pod, in batches, until they are acknowledged.
 
-use super::connection::{CallError, Cluster};
-use super::{SessionEvent, reconnect};
-use crate::limits;
-use crate::runtime::PodIdentity;
+use super::SessionEvent;
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, mpsc};
+use trireme_node_base::limits;
+use trireme_node_base::pod_spec::PodIdentity;
+use trireme_node_client::connection::{CallError, Cluster};
+use trireme_node_client::reconnect;
 use trireme_proto::api::core::v1::PodStatus;
-use trireme_proto::v1::{self, report_status_response::Outcome};
+use trireme_proto::v1::report_status_response::Outcome;
+use trireme_proto::v1::{self};
 
 /// Queue of statuses. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -169,7 +171,10 @@ impl Reporter {
                     self.postpone(&batch);
                     let delay = reconnect::delay(failures);
                     failures += 1;
-                    tracing::info!(error = crate::error_chain(&error), "cannot report statuses");
+                    tracing::info!(
+                        error = trireme_node_base::message::error_chain(&error),
+                        "cannot report statuses"
+                    );
                     tokio::time::sleep(delay).await;
                 }
             }

@@ -77,7 +77,7 @@ impl Running {
     /// Ends the server. Its port is free afterwards.
     pub async fn kill(mut self) {
         let runtime = self.runtime.take().unwrap();
-        tokio::task::spawn_blocking(|| runtime.shutdown_timeout(Duration::from_secs(5)))
+        trireme_task::spawn_blocking(|| runtime.shutdown_timeout(Duration::from_secs(5)))
             .await
             .unwrap();
     }
@@ -147,10 +147,14 @@ impl TestCluster {
             .add_service(ClusterServer::new(self.clone()));
         let address = self.address;
         let bound = runtime
-            .spawn(async move { TcpListener::bind(address).await.unwrap() })
+            .spawn(trireme_task::boxed(
+                async move { TcpListener::bind(address).await.unwrap() },
+            ))
             .await
             .unwrap();
-        runtime.spawn(async move { server.serve_with_incoming(TcpListenerStream::new(bound)).await.unwrap() });
+        runtime.spawn(trireme_task::boxed(async move {
+            server.serve_with_incoming(TcpListenerStream::new(bound)).await.unwrap();
+        }));
         Running { runtime: Some(runtime) }
     }
 
@@ -441,7 +445,7 @@ impl NodeAgent for TestCluster {
             .unwrap();
         self.state().commands = Some(commands);
         let cluster = self.clone();
-        tokio::spawn(async move {
+        trireme_task::spawn(async move {
             while let Ok(Some(message)) = incoming.message().await {
                 match message.message {
                     Some(session_request::Message::Hello(hello)) => {
@@ -470,7 +474,7 @@ impl NodeAgent for TestCluster {
     ) -> Result<Response<Self::AssignmentsStream>, Status> {
         let (sender, queue) = mpsc::channel(8);
         let cluster = self.clone();
-        tokio::spawn(async move {
+        trireme_task::spawn(async move {
             while cluster.state().withholds_assignments {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
@@ -516,7 +520,7 @@ impl NodeAgent for TestCluster {
         let mut requests = request.into_inner();
         let (sender, queue) = mpsc::channel(8);
         let cluster = self.clone();
-        tokio::spawn(async move {
+        trireme_task::spawn(async move {
             let (first, mut changes) = {
                 let state = cluster.state();
                 let first = network_message(true, state.revision.max(1), state.network.values());
@@ -583,7 +587,7 @@ impl NodeAgent for TestCluster {
             panic!("{first:?}");
         };
         let (outgoing, incoming) = self.state().streams.remove(&answer.request_id).unwrap();
-        tokio::spawn(async move {
+        trireme_task::spawn(async move {
             let mut next = Some(first);
             while let Some(frame) = next {
                 if incoming.send(frame).await.is_err() {

@@ -12,10 +12,10 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use trireme_node_agent::TunnelSettings;
-use trireme_node_agent::network::pods::{NodeNetwork, PluginDirectories, PodNetwork};
-use trireme_node_agent::network::state::SharedNetwork;
-use trireme_node_agent::runtime::fake::FakeRuntime;
+use trireme_network::pods::{NodeNetwork, PodNetwork, TunnelSettings};
+use trireme_network::state::SharedNetwork;
+use trireme_runtime::cni::PluginDirectories;
+use trireme_runtime::fake::FakeRuntime;
 
 /// Data that pods send each other: more than any buffer on the way holds.
 const TRANSFER_BYTES: usize = 1024 * 1024;

@@ -16,8 +16,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
+
 use tokio::time::Instant;
-use trireme_node_agent::image::pack::{HELLO_IMAGE, PackRequest, pack_image};
+use trireme_image::pack::{HELLO_IMAGE, PackRequest, pack_image};
 
 /// Time limit of each condition.
 pub const DEADLINE: Duration = Duration::from_secs(20);

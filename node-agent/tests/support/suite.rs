@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use trireme_node_agent::image::pack::HELLO_IMAGE;
-use trireme_node_agent::runtime::{
-    ContainerConfig, ContainerInfo, ContainerState, Frame, Mount, PodIdentity, Propagation, Runtime, SandboxConfig,
-    SandboxState, Security, SecurityProfile, StreamEnds, StreamTo,
-};
+use trireme_image::pack::HELLO_IMAGE;
+use trireme_node_base::pod_spec::PodIdentity;
 use trireme_proto::v1::{StandardStreams, StreamData};
+use trireme_runtime::{
+    ContainerConfig, ContainerInfo, ContainerState, Frame, Mount, Propagation, Runtime, SandboxConfig, SandboxState,
+    Security, SecurityProfile, StreamEnds, StreamTo,
+};
 
 const GRACE: Duration = Duration::from_secs(15);
 const KILLED_EXIT_CODE: i32 = 137;
@@ -420,7 +421,7 @@ async fn serving(subject: &Subject) {
         let found = listed.iter().find(|sandbox| sandbox.id == *sandbox_id).unwrap();
         let address = SocketAddr::new(found.addresses[0], 8080);
         let answer = eventually("the pod answers", || async move {
-            tokio::task::spawn_blocking(move || get(address)).await.unwrap()
+            trireme_task::spawn_blocking(move || get(address)).await.unwrap()
         })
         .await;
         assert!(answer.contains(&format!("Hello from {name}!")), "{answer}");

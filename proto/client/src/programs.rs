@@ -19,7 +19,7 @@ use trireme_proto::v1::Release;
 
 use crate::limits;
 
-/// Environment variable with the release that a program with the feature `faults` pretends to be.
+/// Environment variable with the release that a binary with fault injection pretends to be.
 pub const PRETENDED_RELEASE_VARIABLE: &str = "TRIREME_PRETENDED_RELEASE";
 
 /// Number of leading bytes of a program that name its processor.
@@ -141,7 +141,7 @@ impl ProgramDirectory {
         file.sync_all().await?;
         drop(file.into_std().await);
         let (root, directory) = (self.root.clone(), self.root.join(sha256));
-        let placed = tokio::task::spawn_blocking(move || {
+        let placed = trireme_task::spawn_blocking(move || {
             create_private_directory(&directory)?;
             std::fs::rename(&arriving.0, path)?;
             drop(arriving);

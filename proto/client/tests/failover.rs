@@ -201,7 +201,7 @@ impl Running {
             .enable_all()
             .build()
             .unwrap();
-        runtime.spawn(async move {
+        runtime.spawn(trireme_task::boxed(async move {
             let listener = tokio::net::TcpListener::from_std(listener).unwrap();
             let incoming = tonic::transport::server::TcpIncoming::from(listener);
             let server = Server::builder()
@@ -209,7 +209,7 @@ impl Running {
                 .unwrap()
                 .add_service(ClusterServer::new(fake));
             server.serve_with_incoming(incoming).await.unwrap();
-        });
+        }));
         Self {
             address,
             writes,
@@ -271,7 +271,7 @@ async fn a_write_whose_answer_was_lost_is_not_repeated() {
     let second = Running::start(&authority, "second", Mood::Willing);
     let client = client(&authority, &[&first.address, &second.address]);
     let asked = first.asked.clone();
-    let write = tokio::spawn({
+    let write = trireme_task::spawn({
         let client = client.clone();
         async move { remove(&client).await }
     });

@@ -75,13 +75,13 @@ mod tests {
     async fn frames_travel_in_order() {
         let (near, far) = tokio::io::duplex(10);
         let (sender, queue) = mpsc::channel(1);
-        let writer = tokio::spawn(write_frames(near, queue));
+        let writer = trireme_task::spawn(write_frames(near, queue));
         let data = |text: &'static str| Frame::Data {
             stream: 1,
             data: text.into(),
             is_last: false,
         };
-        tokio::spawn(async move {
+        trireme_task::spawn(async move {
             for frame in [Frame::Ping { id: 1 }, data("a"), Frame::Ping { id: 3 }] {
                 sender.send(frame).await.unwrap();
             }

@@ -8,6 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
+use trireme_engine::engine::rocks::RocksStorage;
+use trireme_engine::engine::version::{check_entries, check_state};
+use trireme_engine::engine::{Command, EngineError, EngineOptions, StateDirectory, import_into};
+use trireme_kv::{KvError, limits};
 use trireme_mvcc::machine::{AppliedPosition, Entry, StateMachine};
 use trireme_mvcc::range::range;
 use trireme_mvcc::read_cache::ReadCache;
@@ -16,11 +20,6 @@ use trireme_mvcc::storage::Storage;
 use trireme_mvcc::types::{KeyRange, KeyValue, RangeRequest, Revision};
 
 use super::{BackupError, BackupFile, BackupHeader};
-use crate::engine::rocks::RocksStorage;
-use crate::engine::version::{check_entries, check_state};
-use crate::engine::{Command, EngineError, EngineOptions, StateDirectory, import_into};
-use crate::kv::KvError;
-use crate::limits;
 use crate::raft::{self, ForceNewClusterError, RestoreError};
 
 /// Committed entry of the Raft log, without the parts that only consensus uses.

@@ -8,23 +8,20 @@
 //! Any server can create a backup. It reads a consistent view, so writes continue.
 
 mod aside;
-#[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
 mod read;
 mod write;
 
+pub use aside::{AsideState, CommittedEntry};
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use serde::{Deserialize, Serialize};
-
-use crate::kv::{KvError, Revision};
-
-pub use aside::{AsideState, CommittedEntry};
 pub use read::{BackupError, BackupFile};
+use serde::{Deserialize, Serialize};
+use trireme_kv::{KvError, Revision};
 pub(crate) use write::stream;
 
 const MAGIC: &[u8; 8] = b"TRIBACK1";
-const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 /// Alignment of the SHA-256 in bytes.
 const BLOCK_BYTES: u64 = 512;
 const DIGEST_BYTES: u64 = 32;
@@ -55,7 +52,8 @@ pub struct BackupMember {
 }
 
 impl BackupHeader {
-    pub(crate) fn new(cluster_id: &str, revision: Revision, applied_index: u64, members: Vec<BackupMember>) -> Self {
+    /// Creates a header in the current format.
+    pub fn new(cluster_id: &str, revision: Revision, applied_index: u64, members: Vec<BackupMember>) -> Self {
         Self {
             format: FORMAT,
             cluster_id: cluster_id.to_owned(),

@@ -5,9 +5,9 @@ use std::io::{self, Read, Seek, SeekFrom, Take};
 use std::path::Path;
 
 use sha2::{Digest, Sha256};
+use trireme_kv::limits;
 
 use super::{BLOCK_BYTES, BODY_LENGTH_BYTES, BackupHeader, DIGEST_BYTES, FORMAT, MAGIC};
-use crate::limits;
 
 /// Error of a backup file.
 #[derive(Debug, thiserror::Error)]

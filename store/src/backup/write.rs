@@ -6,9 +6,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream::BoxStream;
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
+use trireme_kv::KvError;
 
 use super::{BLOCK_BYTES, BODY_LENGTH_BYTES, BackupHeader, MAGIC};
-use crate::kv::KvError;
 use crate::raft::Piece;
 
 /// Computes the lengths and the checksum of a backup.

@@ -6,9 +6,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use trireme_kv::limits;
 use trireme_mvcc::hash::StateHash;
-
-use crate::limits;
 
 /// State hashes, oldest first in each list.
 #[derive(Debug, Default)]

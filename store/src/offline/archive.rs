@@ -5,12 +5,12 @@ use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use trireme_engine::engine::{EngineError, verify_snapshot};
 use trireme_mvcc::snapshot::SnapshotHeader;
 use trireme_mvcc::types::Revision;
 
 use super::OfflineError;
 use crate::backup::{BackupError, BackupFile};
-use crate::engine::{EngineError, verify_snapshot};
 use crate::{quarantine, raft};
 
 /// Kind of a file.

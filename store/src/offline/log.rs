@@ -59,7 +59,7 @@ pub struct LogSummary {
 
 impl LogFilter {
     /// Collects the selected records of those that `walk` visits.
-    pub(crate) fn collect<E>(
+    pub fn collect<E>(
         &self,
         walk: impl FnOnce(&mut dyn FnMut(LogRecord) -> ControlFlow<()>) -> Result<(), E>,
     ) -> Result<Vec<LogRecord>, E> {

@@ -8,13 +8,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::engine::EngineError;
-use crate::raft::{self, Identity, IdentityError, LogOpenError, LogStore, ReadOnlyDisk};
-
 pub use archive::{ArchiveKind, ArchiveReport, check_archive, received_snapshots};
 pub use log::{LogFilter, LogRecord, LogSummary};
 pub(crate) use log::{describe_command, touches};
 pub use state::{PrefixUse, StateFiles, StateSummary};
+use trireme_engine::engine::EngineError;
+
+use crate::raft::{self, Identity, IdentityError, LogOpenError, LogStore, ReadOnlyDisk};
 
 /// Error while reading the files of a server.
 #[derive(Debug, thiserror::Error)]

@@ -5,17 +5,20 @@ use std::path::Path;
 
 use bytes::Bytes;
 use serde::Serialize;
+use trireme_engine::engine;
+use trireme_engine::engine::EngineError;
+use trireme_engine::engine::rocks::RocksStorage;
+use trireme_kv::limits;
+use trireme_mvcc::alarm::Alarm;
+use trireme_mvcc::lease;
 use trireme_mvcc::meta::State;
 use trireme_mvcc::range::{ReadError, range};
 use trireme_mvcc::storage::{Storage, StorageError};
 use trireme_mvcc::types::{KeyRange, KeyValue, RangeRequest, Revision};
-use trireme_mvcc::{alarm::Alarm, lease};
 
 use super::log::key_text;
 use super::{OfflineError, ServerFiles};
-use crate::engine::EngineError;
-use crate::engine::rocks::RocksStorage;
-use crate::{engine, limits, raft};
+use crate::raft;
 
 /// Number of slashes in the prefixes by which keys are counted: `/registry/apps/deployments/`.
 const PREFIX_SLASHES: usize = 4;

@@ -7,13 +7,13 @@
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
+use trireme_kv::limits;
 use trireme_proto::peer::v1::change_members_response::Outcome as WireOutcome;
 
 use super::membership::{Change, change_to_wire};
 use super::node::Node;
 use super::pool::Purpose;
 use super::view::Member;
-use crate::limits;
 
 /// Runs until the membership has this server's addresses, or until `stop`. A server that is not yet a member waits.
 pub(crate) async fn run(node: Arc<Node>, stop: CancellationToken) {

@@ -20,12 +20,12 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendRe
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
+use trireme_kv::limits;
 use trireme_proto::peer::v1 as proto;
 
 use super::network::{self, CallError};
 use super::types::{LogId, TypeConfig};
 use super::wire::WireError;
-use crate::limits;
 
 /// Result of one append RPC.
 pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;

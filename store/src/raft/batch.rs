@@ -11,13 +11,13 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use trireme_kv::flow_control::PriorityLevel;
+use trireme_kv::limits;
 
 use super::batch_delay::BatchDelay;
 use super::forward;
 use super::node::{Node, WaitError};
 use super::propose::ProposalOutcome;
-use crate::flow_control::PriorityLevel;
-use crate::limits;
 
 /// Command that waits for its batch.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl Batcher {
             let batch = fill((level, first), |proposal| proposal.command.len(), take);
             earliest = Instant::now() + BatchDelay::PROPOSALS.after(batch.len());
             self.node.proposal_metrics.batches.observe(batch.len() as u64);
-            tokio::spawn(replicate_batch(self.node.clone(), batch, permit));
+            trireme_task::spawn(replicate_batch(self.node.clone(), batch, permit));
         }
     }
 }

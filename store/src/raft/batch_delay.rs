@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::limits;
+use trireme_kv::limits;
 
 /// Rule for the time between two batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,10 +3,11 @@
 use std::io;
 
 use openraft::EntryPayload;
+use trireme_engine::blocking;
+use trireme_kv::limits;
 
 use super::node::Node;
 use crate::backup::CommittedEntry;
-use crate::{blocking, limits};
 
 impl Node {
     /// Reads the first applied entries of `first..=last`. Returns none if the log no longer has `first`.

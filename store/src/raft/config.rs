@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
+use trireme_engine::faults::Faults;
+use trireme_kv::limits;
+use trireme_kv::retention::Retention;
+use trireme_kv::space::DiskSpaceLimits;
 
-use super::retention::Retention;
 use super::types::MemberNode;
-use crate::faults::Faults;
-use crate::limits;
-use crate::space::DiskSpaceLimits;
 
 /// Configuration of a store.
 #[derive(Debug, Clone)]
@@ -30,12 +30,12 @@ pub struct StoreConfig {
     /// Retention of the history.
     pub retention: Retention,
     /// Planted bug, if any.
-    #[cfg(feature = "faults")]
-    pub planted: Option<crate::Planted>,
+    #[cfg(any(debug_assertions, feature = "faults"))]
+    pub planted: Option<trireme_engine::faults::Planted>,
 }
 
 impl StoreConfig {
-    /// Creates a configuration with the defaults of [`crate::limits`].
+    /// Creates a configuration with the defaults of [`trireme_kv::limits`].
     pub fn new(data_dir: impl Into<PathBuf>, cluster_id: impl Into<String>, server_id: u64, node: MemberNode) -> Self {
         Self {
             data_dir: data_dir.into(),
@@ -46,14 +46,15 @@ impl StoreConfig {
             sizes: Sizes::default(),
             space: DiskSpaceLimits::default(),
             retention: Retention::default(),
-            #[cfg(feature = "faults")]
+            #[cfg(any(debug_assertions, feature = "faults"))]
             planted: None,
         }
     }
 
-    pub(crate) fn faults(&self) -> Faults {
+    /// Returns the faults to inject. Empty in builds without fault injection.
+    pub fn faults(&self) -> Faults {
         Faults {
-            #[cfg(feature = "faults")]
+            #[cfg(any(debug_assertions, feature = "faults"))]
             planted: self.planted,
         }
     }

@@ -15,6 +15,7 @@ use futures::future::join_all;
 use tokio::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
+use trireme_kv::{Freshness, limits};
 use trireme_proto::peer::v1 as proto;
 use trireme_proto::peer::v1::Belonging;
 use trireme_proto::peer::v1::peer_client::PeerClient;
@@ -22,8 +23,6 @@ use trireme_proto::peer::v1::peer_client::PeerClient;
 use super::node::Node;
 use super::pool::Purpose;
 use super::view::Member;
-use crate::kv::Freshness;
-use crate::limits;
 
 /// Cause of the quarantine of a removed server.
 pub const REMOVED: &str = "it was removed from the cluster";

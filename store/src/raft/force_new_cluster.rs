@@ -12,6 +12,8 @@ use std::time::SystemTime;
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use tokio_util::sync::CancellationToken;
+use trireme_engine::engine::{AppliedPosition, Command, Engine, EngineError, EngineOptions, Entry, Outcome};
+use trireme_kv::limits;
 use trireme_mvcc::alarm::{AlarmKind, WHOLE_CLUSTER};
 use trireme_mvcc::types::{KeyRange, Op, RangeRequest, Revision, Txn};
 
@@ -22,8 +24,7 @@ use super::state_machine::{decode_membership, encode_membership};
 use super::types::{LogEntry, LogId, MemberNode, RaftMembership, StoredMembership, Vote, log_id};
 use super::{config, verify};
 use crate::backup::{AsideState, BackupError, BackupHeader};
-use crate::engine::{AppliedPosition, Command, Engine, EngineError, EngineOptions, Entry, Outcome};
-use crate::{limits, quarantine};
+use crate::quarantine;
 
 /// Result of creating the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -453,7 +454,7 @@ async fn close(log: &LogStore, engine: Arc<Engine>) {
 
 /// Runs blocking work on the blocking pool.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
+    match trireme_task::spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) => std::panic::resume_unwind(error.into_panic()),
     }

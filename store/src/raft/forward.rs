@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use trireme_kv::flow_control::PriorityLevel;
+use trireme_kv::request_id;
 use trireme_mvcc::outcome::Outcome;
 use trireme_proto::peer::v1 as proto;
 use trireme_proto::peer::v1::propose_result::Outcome as Wire;
@@ -12,7 +14,6 @@ use super::node::Node;
 use super::pool::Purpose;
 use super::propose::ProposalOutcome;
 use super::route::Route;
-use crate::{flow_control::PriorityLevel, request_id};
 
 /// Sends commands to the leader, or to a server that relays them. An error applies to all commands.
 pub(super) async fn call(

@@ -9,8 +9,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use trireme_proto::files;
 
-const FILE: &str = "identity.json";
-const FORMAT: u32 = 1;
+pub(super) const FILE: &str = "identity.json";
+pub(super) const FORMAT: u32 = 1;
 
 /// Server and cluster that a data directory belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,6 +11,9 @@ use std::sync::{Arc, PoisonError};
 use futures::future::join_all;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
+use trireme_engine::blocking;
+use trireme_kv::space::{DiskSpace, Reserve};
+use trireme_kv::{KvError, limits};
 use trireme_mvcc::alarm::{Alarm, AlarmKind, WHOLE_CLUSTER};
 use trireme_mvcc::command::Command;
 use trireme_mvcc::hash::StateHash;
@@ -21,11 +24,7 @@ use super::node::Node;
 use super::pool::Purpose;
 use super::retention::fullest_disk;
 use super::view::Member;
-use crate::blocking;
 use crate::integrity::{Difference, Verdict, judge};
-use crate::kv::KvError;
-use crate::limits;
-use crate::space::{DiskSpace, Reserve};
 
 /// Prefix of the causes of disk alarms that this task raises. It clears no others.
 const DISK_CAUSE: &str = "its disk has only";
@@ -68,7 +67,7 @@ impl Node {
     }
 
     /// Clears an alarm. Returns whether it was active.
-    pub(crate) async fn clear_alarm(&self, kind: AlarmKind, member: u64) -> Result<bool, KvError> {
+    pub async fn clear_alarm(&self, kind: AlarmKind, member: u64) -> Result<bool, KvError> {
         self.propose_alarm(&Command::ClearAlarm { kind, member }).await
     }
 

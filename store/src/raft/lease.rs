@@ -8,6 +8,9 @@ use async_trait::async_trait;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status};
+use trireme_engine::lease::driver::{Host, NotDone};
+use trireme_engine::lease::{Keeper, driver};
+use trireme_kv::{KvError, Leadership, limits};
 use trireme_mvcc::command::Command;
 use trireme_mvcc::outcome::Outcome;
 use trireme_proto::peer::v1 as proto;
@@ -16,10 +19,6 @@ use trireme_proto::peer::v1::lease_response::Outcome as Wire;
 use super::node::Node;
 use super::pool::Purpose;
 use super::route::Route;
-use crate::kv::{KvError, Leadership};
-use crate::lease::Keeper;
-use crate::lease::driver::{self, Host, NotDone};
-use crate::limits;
 
 /// Request to the leader about a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,19 +9,19 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
-
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
+use trireme_engine::blocking;
+use trireme_engine::engine::StateUsage;
+use trireme_kv::limits;
+use trireme_kv::retention::Retention;
 use trireme_mvcc::command::Command;
 use trireme_mvcc::outcome::Outcome;
 use trireme_proto::release::UNSUPPORTED_VERSION;
 
 use super::node::Node;
 use super::outgoing::LogStatus;
-use super::retention::{Retention, is_merge_due};
-use crate::blocking;
-use crate::engine::StateUsage;
-use crate::limits;
+use super::retention::is_merge_due;
 use crate::quarantine::{self, Gate};
 
 /// Interval between removals of compacted versions and checks for a flush.

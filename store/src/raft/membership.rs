@@ -14,23 +14,23 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::metrics::WaitError;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
+use trireme_engine::faults;
+use trireme_engine::faults::Failpoint;
+pub use trireme_kv::MembershipError;
+use trireme_kv::{Compare, CompareResult, CompareTarget, KeyRange, KvError, Op, RangeRequest, Txn, limits};
 use trireme_mvcc::command::Command;
 use trireme_mvcc::outcome::Outcome;
 use trireme_proto::peer::v1 as proto;
 use trireme_proto::peer::v1::change_members_request::Change as WireChange;
 use trireme_proto::peer::v1::change_members_response::Outcome as WireOutcome;
 
-use super::messages;
 use super::node::Node;
 use super::pool::Purpose;
 use super::route::Route;
 use super::state_machine::decode_membership;
 use super::types::{MemberNode, TypeConfig};
 use super::view::Member;
-use super::wire;
-use crate::faults::{self, Failpoint};
-use crate::kv::{Compare, CompareResult, CompareTarget, KeyRange, KvError, Op, RangeRequest, Txn};
-use crate::limits;
+use super::{messages, wire};
 
 /// Key of the last allocated server id.
 pub const SERVER_ID_KEY: &[u8] = b"/trireme/last-server-id";
@@ -56,17 +56,6 @@ pub(crate) enum Change {
     Remove(u64),
     /// Transfer the leadership to a voter.
     TransferLeadership(u64),
-}
-
-/// Error of a membership change.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum MembershipError {
-    /// The change is not possible now. The text tells why, and what to do.
-    #[error("{0}")]
-    Refused(String),
-    /// No leader was reached, or it did not finish in time. The change may still happen. Repeating it is safe.
-    #[error("cannot change the membership: {0}")]
-    Unavailable(String),
 }
 
 /// Leader task that completes a membership change of an earlier leader. A change of voters goes through a joint

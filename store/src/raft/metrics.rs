@@ -5,13 +5,13 @@ use std::sync::Weak;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
+use trireme_kv::flow_control::LevelUsage;
+use trireme_kv::limits;
+use trireme_kv::metrics::{Collect, Counter, Gauge, Histogram, Page};
 use trireme_mvcc::alarm::AlarmKind;
 
 use super::node::Node;
 use super::view::Role;
-use crate::flow_control::LevelUsage;
-use crate::limits;
-use crate::metrics::{Collect, Counter, Gauge, Histogram, Page};
 
 /// Bucket bounds for the size of batches, in commands.
 const BATCH_BOUNDS: &[u64] = &[1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024];

@@ -12,12 +12,11 @@ mod config;
 mod contact;
 mod force_new_cluster;
 mod forward;
-#[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
 mod identity;
 mod integrity_monitor;
 mod lease;
-mod log;
+pub(crate) mod log;
 mod maintenance;
 mod membership;
 mod messages;
@@ -59,15 +58,12 @@ pub use self::force_new_cluster::{
 pub use self::identity::{Identity, IdentityError};
 pub(crate) use self::lease::{LeaseQuestion, LeaseTime};
 pub use self::log::LogOpenError;
-pub(crate) use self::log::{LogStore, ReadOnlyDisk};
-#[cfg(feature = "sim")]
-pub(crate) use self::log::{SimDisk, Unsynced};
+pub(crate) use self::log::{LogStore, ReadOnlyDisk, SimDisk, Unsynced};
 pub(crate) use self::membership::Change;
 pub use self::membership::{MembershipError, SERVER_ID_KEY};
 pub use self::node::OpenError;
 pub(crate) use self::node::{Node, on, runtime};
 pub use self::pool::{ConnectError, PeerConnector, PlainConnector, tune};
-pub use self::retention::Retention;
 pub(crate) use self::serve::quarantined;
 pub(crate) use self::snapshot::{Piece, PinnedExport};
 pub use self::types::MemberNode;

@@ -19,6 +19,8 @@ use openraft::raft::{
 };
 use tokio::sync::mpsc;
 use tonic::transport::Channel;
+use trireme_engine::faults::Faults;
+use trireme_kv::limits;
 use trireme_proto::peer::v1 as proto;
 use trireme_proto::peer::v1::append_response::Outcome;
 use trireme_proto::peer::v1::install_snapshot_request::Part;
@@ -31,8 +33,6 @@ use super::snapshot::{Piece, SnapshotData};
 use super::types::{MemberNode, TypeConfig, Vote};
 use super::wire::{self, WireError};
 use super::{planted, record};
-use crate::faults::Faults;
-use crate::limits;
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 

@@ -12,12 +12,18 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use trireme_engine::blocking;
+use trireme_engine::engine::{Engine, EngineOptions};
+use trireme_engine::watch::Hub;
+use trireme_kv::metrics::{ProcessMetrics, Registry};
+use trireme_kv::retention::Retention;
+use trireme_kv::space::{DiskSpace, FullDiskSimulation};
+use trireme_kv::{Freshness, KvError, limits};
 
 use super::batch::{self, Batcher, Proposal};
 use super::config::StoreConfig;
 use super::identity::{Identity, IdentityError};
 use super::integrity_monitor::{self, IntegrityMonitor};
-use super::lease;
 use super::log::{LogOpenError, LogStore};
 use super::maintenance::{MaintenanceTask, reclaim_space};
 use super::metrics::{ProposalMetrics, ReadMetrics, ReplicaMetrics, SnapshotMetrics};
@@ -27,24 +33,15 @@ use super::pool::{PeerConnector, PeerPool};
 use super::progress::ProgressClock;
 use super::read_index::{ReadIndexer, ReadWaiter};
 use super::renewals::RenewingLeases;
-use super::retention::{HistoryClock, Retention};
+use super::retention::HistoryClock;
 use super::route::Routes;
-use super::snapshot;
 use super::snapshot_slot::SnapshotSlot;
 use super::state_machine::StateMachine;
 use super::types::{LogId, MemberNode, TypeConfig};
-use super::verify;
 use super::view::{ClusterView, Observer, Views};
-use super::{announce, contact, membership, progress};
-use crate::blocking;
-use crate::engine::{Engine, EngineOptions};
+use super::{announce, contact, lease, membership, progress, snapshot, verify};
 use crate::integrity::Samples;
-use crate::kv::{Freshness, KvError};
-use crate::limits;
-use crate::metrics::{ProcessMetrics, Registry};
 use crate::quarantine::{self, Gate};
-use crate::space::{DiskSpace, FullDiskSimulation};
-use crate::watch::Hub;
 
 /// Error while opening a store.
 #[derive(Debug, thiserror::Error)]
@@ -88,17 +85,17 @@ pub enum OpenError {
     Start(String),
 }
 
-pub(crate) type RaftHandle = Raft<TypeConfig, StateMachine>;
+pub(super) type RaftHandle = Raft<TypeConfig, StateMachine>;
 
 /// Running replica. All its tasks run on the consensus runtime.
-pub(crate) struct Node {
-    pub(crate) config: StoreConfig,
+pub struct Node {
+    pub config: StoreConfig,
     pub(crate) raft: RaftHandle,
     pub(crate) log: LogStore,
-    pub(crate) engine: Arc<Engine>,
-    pub(crate) hub: Arc<Hub>,
+    pub engine: Arc<Engine>,
+    pub hub: Arc<Hub>,
     pub(crate) pool: Arc<PeerPool>,
-    pub(crate) views: Views,
+    pub views: Views,
     pub(crate) applied: watch::Receiver<Option<LogId>>,
     /// Queues of the batcher, by priority level.
     pub(crate) batches: [mpsc::Sender<Proposal>; 3],
@@ -109,7 +106,7 @@ pub(crate) struct Node {
     /// Routes to the leader.
     pub(crate) routes: Routes,
     /// `None` unless this replica is up to date.
-    pub(crate) contact: watch::Sender<Option<Freshness>>,
+    pub contact: watch::Sender<Option<Freshness>>,
     /// Only one membership change runs at a time.
     pub(crate) membership_change: tokio::sync::Mutex<()>,
     /// Only one snapshot is received at a time.
@@ -121,12 +118,12 @@ pub(crate) struct Node {
     /// Recorded state hashes.
     pub(crate) samples: Arc<Mutex<Samples>>,
     /// Free disk space.
-    pub(crate) space: watch::Sender<DiskSpace>,
+    pub space: watch::Sender<DiskSpace>,
     /// Free space of the server that has the least. Only the leader measures it.
     pub(crate) fullest_disk: watch::Sender<DiskSpace>,
     pub(crate) full_disk: Arc<FullDiskSimulation>,
     /// Age of the history.
-    pub(crate) history: Mutex<HistoryClock>,
+    pub history: Mutex<HistoryClock>,
     /// Retention that replaces the configured one.
     pub(crate) retention: Mutex<Option<Retention>>,
     /// Index up to which the log is in the segments of backups; `u64::MAX` if this server writes none.
@@ -137,7 +134,7 @@ pub(crate) struct Node {
     pub(crate) read_metrics: Arc<ReadMetrics>,
     pub(crate) snapshot_metrics: Arc<SnapshotMetrics>,
     /// Metrics of this replica.
-    pub(crate) metrics: Registry,
+    pub metrics: Registry,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -192,7 +189,6 @@ fn prepare_snapshots(config: &StoreConfig) -> Result<(), OpenError> {
 }
 
 /// Log and state are on the simulated machine. Files that are written once and synced are in the real directory.
-#[cfg(feature = "sim")]
 fn open_simulated(config: &StoreConfig, machine: &crate::sim::Machine) -> Result<Disk, OpenError> {
     claim(config)?;
     prepare_snapshots(config)?;
@@ -210,7 +206,7 @@ fn open_simulated(config: &StoreConfig, machine: &crate::sim::Machine) -> Result
 
 impl Node {
     /// Opens and starts the replica. Must run on the consensus runtime.
-    pub(crate) async fn start(config: StoreConfig, connector: Arc<dyn PeerConnector>) -> Result<Arc<Self>, OpenError> {
+    pub async fn start(config: StoreConfig, connector: Arc<dyn PeerConnector>) -> Result<Arc<Self>, OpenError> {
         let raft_config = raft_config(&config)?;
         let for_disk = config.clone();
         let opened = blocking::run(move || open_disk(&for_disk))
@@ -221,7 +217,6 @@ impl Node {
     }
 
     /// Starts the replica on a simulated machine and the current runtime.
-    #[cfg(feature = "sim")]
     pub(crate) async fn start_simulated(
         machine: &crate::sim::Machine,
         config: StoreConfig,
@@ -356,7 +351,7 @@ impl Node {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawn(task);
+        self.tasks.spawn(trireme_task::boxed(task));
     }
 
     /// Current view of the cluster.
@@ -365,14 +360,14 @@ impl Node {
     }
 
     /// Id and peer address of the leader, if known.
-    pub(crate) fn leader(&self) -> Option<(u64, String)> {
+    pub fn leader(&self) -> Option<(u64, String)> {
         let view = self.views.cluster.borrow();
         let member = view.member(view.leader?)?;
         Some((member.id, member.peer_address.clone()))
     }
 
     /// Index of the last applied entry.
-    pub(crate) fn applied_index(&self) -> u64 {
+    pub fn applied_index(&self) -> u64 {
         self.applied.borrow().map_or(0, |id| id.index)
     }
 
@@ -523,7 +518,7 @@ pub(crate) async fn on<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, OpenError> {
     handle
-        .spawn(future)
+        .spawn(trireme_task::boxed(future))
         .await
         .map_err(|error| OpenError::Start(error.to_string()))
 }

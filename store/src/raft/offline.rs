@@ -5,12 +5,12 @@ use std::io;
 use std::ops::ControlFlow;
 
 use openraft::EntryPayload;
+use trireme_kv::limits;
 use trireme_mvcc::command::Command;
 
 use super::log::LogStore;
 use super::state_machine::decode_membership;
 use super::types::{LogEntry, RaftMembership};
-use crate::limits;
 use crate::offline::{LogFilter, LogRecord, LogSummary, describe_command, touches};
 
 /// Returns the positions and vote of a log.

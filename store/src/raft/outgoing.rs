@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::time::Instant;
+use trireme_kv::limits;
 
 use super::snapshot::PinnedExport;
 use super::types::SnapshotMeta;
-use crate::limits;
 
 /// Snapshots being sent.
 #[derive(Debug, Default)]
@@ -120,9 +120,10 @@ fn is_needed(targets: &BTreeMap<u64, bool>, status: LogStatus<'_>, young: bool) 
 mod tests {
     use std::time::Duration;
 
+    use trireme_engine::engine::Engine;
+
     use super::super::types::{StoredMembership, log_id};
     use super::*;
-    use crate::engine::Engine;
 
     fn check(targets: &[(u64, bool)], matched: Option<&[(u64, u64)]>, young: bool) -> bool {
         let matched: Option<BTreeMap<u64, u64>> = matched.map(|matched| matched.iter().copied().collect());

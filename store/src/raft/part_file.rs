@@ -10,7 +10,6 @@ use tokio::io::AsyncWriteExt;
 #[derive(Debug)]
 pub(crate) enum PartFile {
     Pool(tokio::fs::File),
-    #[cfg(feature = "sim")]
     Spot(std::fs::File),
 }
 
@@ -19,8 +18,7 @@ impl PartFile {
     pub(crate) async fn open(path: &Path, append: bool) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         options.create(true).truncate(!append).append(append).write(true);
-        #[cfg(feature = "sim")]
-        if crate::sim::is_simulated() {
+        if trireme_engine::simulation::is_simulated() {
             return options.open(path).map(Self::Spot);
         }
         let file = tokio::fs::OpenOptions::from(options).open(path).await?;
@@ -30,7 +28,6 @@ impl PartFile {
     pub(crate) async fn write_all(&mut self, piece: &[u8]) -> io::Result<()> {
         match self {
             Self::Pool(file) => file.write_all(piece).await,
-            #[cfg(feature = "sim")]
             Self::Spot(file) => io::Write::write_all(file, piece),
         }
     }
@@ -39,7 +36,6 @@ impl PartFile {
     pub(crate) async fn flush(&mut self) -> io::Result<()> {
         match self {
             Self::Pool(file) => file.flush().await,
-            #[cfg(feature = "sim")]
             Self::Spot(file) => io::Write::flush(file),
         }
     }

@@ -1,23 +1,23 @@
-//! The planted bug [`AckBeforeReplication`](crate::faults::Planted). It needs types of openraft, so it is here.
+//! The planted bug [`AckBeforeReplication`](trireme_engine::faults::Planted). It needs types of openraft, so it is here.
 //!
 //! Once a follower has accepted one append, the leader counts every further append to it as successful before it is
 //! sent. It then acknowledges writes that no other server has, and loses them when it is killed.
 
-#[cfg(not(feature = "faults"))]
+#[cfg(not(any(debug_assertions, feature = "faults")))]
 pub(crate) use off::EarlyAcknowledger;
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 pub(crate) use on::EarlyAcknowledger;
 
-#[cfg(not(feature = "faults"))]
+#[cfg(not(any(debug_assertions, feature = "faults")))]
 mod off {
     use openraft::errors::RPCError;
     use openraft::raft::AppendEntriesResponse;
+    use trireme_engine::faults::Faults;
     use trireme_proto::peer::v1 as proto;
 
     use super::super::network::Peer;
     use super::super::pool::Purpose;
     use super::super::types::TypeConfig;
-    use crate::faults::Faults;
 
     /// Does nothing.
     pub(crate) struct EarlyAcknowledger;
@@ -44,7 +44,7 @@ mod off {
     }
 }
 
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 mod on {
     use std::time::Duration;
 
@@ -52,12 +52,12 @@ mod on {
     use openraft::raft::AppendEntriesResponse;
     use tokio::sync::mpsc;
     use tokio::time::Instant;
+    use trireme_engine::faults::Faults;
     use trireme_proto::peer::v1 as proto;
 
     use super::super::network::Peer;
     use super::super::pool::Purpose;
     use super::super::types::TypeConfig;
-    use crate::faults::Faults;
 
     /// Delay of the appends: long enough for a kill to hit.
     const DELAY: Duration = Duration::from_millis(50);
@@ -119,7 +119,7 @@ mod on {
                 let (sender, receiver) = mpsc::unbounded_channel();
                 // Tests wait for this message, because a leader that is killed earlier has lost nothing.
                 tracing::warn!("planted: appends are acknowledged before they are sent");
-                tokio::spawn(send_late(peer.clone(), receiver));
+                trireme_task::spawn(send_late(peer.clone(), receiver));
                 sender
             });
             let due = Instant::now() + DELAY;

@@ -12,9 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tonic::transport::{Channel, Endpoint};
+use trireme_kv::limits;
 use trireme_proto::peer::v1::peer_client::PeerClient;
-
-use crate::limits;
 
 /// Error while preparing a connection. An unreachable server does not cause it; that shows on first use.
 #[derive(Debug, thiserror::Error)]

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use trireme_kv::limits;
 
 use super::node::Node;
-use crate::limits;
 
 /// Clock of the last progress.
 #[derive(Debug)]

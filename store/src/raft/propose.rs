@@ -8,6 +8,8 @@ use futures::StreamExt;
 use openraft::errors::ClientWriteError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use trireme_kv::flow_control::{OverloadReason, PriorityLevel};
+use trireme_kv::{KvError, limits, request_id};
 use trireme_mvcc::command::Command;
 use trireme_mvcc::outcome::Outcome;
 use trireme_proto::release;
@@ -16,9 +18,6 @@ use super::batch::Proposal;
 use super::messages;
 use super::node::Node;
 use super::types::{Command as Proposed, TypeConfig};
-use crate::flow_control::{OverloadReason, PriorityLevel};
-use crate::kv::KvError;
-use crate::{limits, request_id};
 
 /// Outcome of a command at one server.
 #[derive(Debug)]

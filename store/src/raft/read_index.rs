@@ -9,6 +9,7 @@ use openraft::ReadPolicy;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use trireme_kv::{KvError, limits};
 use trireme_proto::peer::v1 as proto;
 use trireme_proto::peer::v1::read_index_response::Outcome;
 
@@ -18,8 +19,6 @@ use super::node::{Node, WaitError};
 use super::pool::Purpose;
 use super::route::Route;
 use super::view::Role;
-use crate::kv::KvError;
-use crate::limits;
 
 /// Read that waits for its read index, or renewal that waits until a majority knows it.
 #[derive(Debug)]
@@ -77,7 +76,7 @@ impl ReadIndexer {
 
 impl Node {
     /// Waits until this replica may serve a linearizable read that starts now.
-    pub(crate) async fn linearizable(&self) -> Result<(), KvError> {
+    pub async fn linearizable(&self) -> Result<(), KvError> {
         let faults = self.config.faults();
         if faults.reads_own_replica() && self.view().role == Role::Follower {
             return Ok(());

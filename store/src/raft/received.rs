@@ -2,11 +2,11 @@
 
 use std::io;
 
+use trireme_engine::{blocking, engine};
+
 use super::snapshot::ReceivedSnapshot;
 use super::state_machine::position_log_id;
 use super::types::LogId;
-use crate::blocking;
-use crate::engine;
 
 /// Checks the whole snapshot, and that its position is the announced one. A failed installation would end the server
 /// (I9).

@@ -16,13 +16,13 @@ use futures::stream::FuturesUnordered;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::Instant;
 use tonic::{Code, Status};
+use trireme_engine::lease::Renewals;
+use trireme_kv::limits;
 use trireme_proto::peer::v1 as proto;
 
 use super::node::Node;
 use super::pool::Purpose;
 use super::view::Member;
-use crate::lease::Renewals;
-use crate::limits;
 
 /// Ids of the leases that the current read index round renews.
 #[derive(Debug, Default)]

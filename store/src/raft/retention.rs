@@ -7,54 +7,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
-
-use crate::engine::StateUsage;
-use crate::kv::Revision;
-use crate::limits;
-use crate::space::DiskSpace;
-
-/// Minimum history to keep. A revision may go only if both limits allow it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Retention {
-    /// Minimum age of compacted changes.
-    pub min_age: Duration,
-    /// Number of latest revisions to keep.
-    pub min_revisions: i64,
-}
-
-impl Retention {
-    /// Shortens a history that would fill the disk. The minimum number of revisions gives way first, then the minimum age.
-    pub(crate) fn fitted(mut self, history_bytes: u64, space: DiskSpace) -> Self {
-        if is_crowded(history_bytes, limits::HISTORY_LARGE_FACTOR, space) {
-            self.min_revisions = 0;
-        }
-        if is_crowded(history_bytes, limits::HISTORY_TOO_LARGE_FACTOR, space) {
-            self.min_age = self.min_age.min(limits::HISTORY_SHORTENED_AGE);
-        }
-        self
-    }
-
-    /// Interval between compactions: short enough for the minimum age to be exact.
-    pub(crate) fn look_period(self) -> Duration {
-        (self.min_age / 2).clamp(limits::COMPACTION_PERIOD_MIN, limits::COMPACTION_PERIOD)
-    }
-}
-
-impl Default for Retention {
-    fn default() -> Self {
-        Self {
-            min_age: limits::HISTORY_MIN_AGE,
-            min_revisions: limits::HISTORY_MIN_REVISIONS,
-        }
-    }
-}
-
-/// Returns true if the free space is less than `factor` times the history. Returns false for a disk that is low already,
-/// because RocksDB needs room to remove data.
-fn is_crowded(history_bytes: u64, factor: u64, space: DiskSpace) -> bool {
-    // The free space is 0 until it is measured.
-    (1..history_bytes.saturating_mul(factor)).contains(&space.free_bytes) && !space.low
-}
+use trireme_engine::engine::StateUsage;
+use trireme_kv::retention::{Retention, is_crowded};
+use trireme_kv::space::DiskSpace;
+use trireme_kv::{Revision, limits};
 
 /// Returns true if the files must be merged to free the space of removed versions. RocksDB counts deletions, not their
 /// size, so it can keep few large versions for long.
@@ -75,7 +31,7 @@ pub(crate) fn fullest_disk(disks: impl Iterator<Item = DiskSpace>) -> DiskSpace 
 
 /// Samples of time and revision, as far back as the history.
 #[derive(Debug, Default)]
-pub(crate) struct HistoryClock {
+pub struct HistoryClock {
     /// Ascending in both. A sample means that all changes up to the revision existed at that time.
     samples: VecDeque<(Instant, Revision)>,
 }
@@ -234,20 +190,6 @@ mod tests {
         // Without any limits, everything up to the current revision may go.
         check(keep(0, 0), &[(0, 100), (1, 200)], &[Some(100), Some(200)]);
         check(keep(0, i64::MAX), &[(0, 100)], &[None]);
-    }
-
-    #[test]
-    fn a_short_age_is_looked_at_more_often() {
-        let period = |age: Duration| {
-            let retention = Retention {
-                min_age: age,
-                min_revisions: 0,
-            };
-            retention.look_period()
-        };
-        assert_eq!(Retention::default().look_period(), limits::COMPACTION_PERIOD);
-        assert_eq!(period(limits::COMPACTION_PERIOD), limits::COMPACTION_PERIOD / 2);
-        assert_eq!(period(Duration::ZERO), limits::COMPACTION_PERIOD_MIN);
     }
 
     #[test]

@@ -7,10 +7,10 @@ use std::convert::Infallible;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+use trireme_kv::limits;
 
 use super::node::Node;
 use super::view::Member;
-use crate::limits;
 
 /// Route of a request to the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,11 +1,7 @@
 //! Runtime of openraft: tokio. In a simulation, election timeouts follow from its seed.
 
-#[cfg(not(feature = "sim"))]
-pub(crate) use openraft_rt_tokio::TokioRuntime as Runtime;
-#[cfg(feature = "sim")]
 pub(crate) use seeded::SeededRuntime as Runtime;
 
-#[cfg(feature = "sim")]
 mod seeded {
     use std::convert::Infallible;
     use std::fmt;
@@ -101,7 +97,8 @@ mod seeded {
         }
 
         fn thread_rng() -> RandomSource {
-            crate::sim::chance().map_or_else(|| RandomSource::System(rand::rng()), RandomSource::Simulation)
+            trireme_engine::simulation::chance()
+                .map_or_else(|| RandomSource::System(rand::rng()), RandomSource::Simulation)
         }
 
         fn new(threads: usize) -> Self {

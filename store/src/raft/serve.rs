@@ -14,6 +14,9 @@ use openraft::storage::Snapshot;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::Status;
+use trireme_engine::faults::Failpoint;
+use trireme_engine::{blocking, faults};
+use trireme_kv::limits;
 use trireme_proto::peer::v1 as proto;
 use trireme_proto::peer::v1::append_response::Outcome;
 use trireme_proto::peer::v1::install_snapshot_request::Part;
@@ -26,9 +29,6 @@ use super::snapshot::{self, Receiving, SnapshotData};
 use super::types::{SnapshotMeta, TypeConfig};
 use super::wire::{self, WireError};
 use super::{forward, record};
-use crate::blocking;
-use crate::faults::{self, Failpoint};
-use crate::limits;
 
 /// Error of a quarantined server for all requests except the one for its condition.
 pub(crate) fn quarantined(cause: &str) -> Status {

@@ -17,12 +17,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
+use trireme_engine::engine::{Engine, Pinned, SnapshotHeader};
+use trireme_engine::faults::Failpoint;
+use trireme_engine::{blocking as pool, faults};
+use trireme_kv::limits;
 
 use super::part_file::PartFile;
-use crate::blocking as pool;
-use crate::engine::{Engine, Pinned, SnapshotHeader};
-use crate::faults::{self, Failpoint};
-use crate::limits;
 
 /// Number of pieces that the exporting thread may be ahead of the network.
 const EXPORT_PIECES_AHEAD: usize = 4;
@@ -60,7 +60,6 @@ enum Source {
         alive: Weak<()>,
     },
     /// Whole snapshot, in a simulation.
-    #[cfg(feature = "sim")]
     Memory(Bytes),
 }
 
@@ -68,7 +67,6 @@ impl Source {
     fn is_alive(&self) -> bool {
         match self {
             Self::Thread { starts: _, alive } => alive.strong_count() > 0,
-            #[cfg(feature = "sim")]
             Self::Memory(_) => true,
         }
     }
@@ -96,15 +94,14 @@ pub(crate) enum Piece {
 impl PinnedExport {
     /// Pins the current state. Later writes are not in the snapshot.
     pub(crate) async fn start(engine: Arc<Engine>) -> io::Result<Self> {
-        #[cfg(feature = "sim")]
-        if crate::sim::is_simulated() {
+        if trireme_engine::simulation::is_simulated() {
             return Self::in_memory(&engine);
         }
         let (pinned_sender, pinned) = oneshot::channel();
         let (starts, start_receiver) = threads::channel();
         let life = Arc::new(());
         let alive = Arc::downgrade(&life);
-        tokio::task::spawn_blocking(move || {
+        trireme_task::spawn_blocking(move || {
             let mut pinned_sender = Some(pinned_sender);
             let ended = engine.pinned(|view| {
                 if let Some(sender) = pinned_sender.take()
@@ -132,7 +129,6 @@ impl PinnedExport {
     }
 
     /// Exports a small state to memory, without a thread.
-    #[cfg(feature = "sim")]
     fn in_memory(engine: &Engine) -> io::Result<Self> {
         let mut whole = Vec::new();
         let header = engine
@@ -164,7 +160,6 @@ impl PinnedExport {
     pub(crate) fn read_from(&self, offset: u64) -> io::Result<mpsc::Receiver<io::Result<Piece>>> {
         let starts = match &self.source {
             Source::Thread { starts, alive: _ } => starts,
-            #[cfg(feature = "sim")]
             Source::Memory(whole) => return Ok(pieces_of(whole, offset)),
         };
         let (sender, pieces) = mpsc::channel(EXPORT_PIECES_AHEAD);
@@ -213,7 +208,6 @@ fn next_id() -> String {
 }
 
 /// Splits a snapshot in memory into pieces.
-#[cfg(feature = "sim")]
 fn pieces_of(whole: &Bytes, offset: u64) -> mpsc::Receiver<io::Result<Piece>> {
     let end = Piece::End {
         length: whole.len() as u64,

@@ -16,19 +16,19 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use openraft::{EntryPayload, OptionalSend};
 use prost::Message;
 use tokio::sync::watch;
+use trireme_engine::engine::{Applied, AppliedPosition, Engine, EngineError, Entry};
+use trireme_engine::faults::Failpoint;
+use trireme_engine::watch::Hub;
+use trireme_engine::{blocking as pool, faults};
+use trireme_kv::limits;
 use trireme_proto::peer::v1 as wire;
 
 use super::outgoing::OutgoingSnapshots;
 use super::snapshot::{PinnedExport, SnapshotData};
 use super::types::{LogEntry, LogId, RaftMembership, Reply, SnapshotMeta, StoredMembership, TypeConfig, log_id};
 use super::wire::{stored_membership_from_wire, stored_membership_to_wire};
-use crate::blocking as pool;
-use crate::engine::{Applied, AppliedPosition, Engine, EngineError, Entry};
-use crate::faults::{self, Failpoint};
 use crate::integrity::Samples;
-use crate::limits;
 use crate::quarantine;
-use crate::watch::Hub;
 
 type StoreSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 

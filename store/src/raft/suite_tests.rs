@@ -9,13 +9,13 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{OptionalSend, StorageError};
 use tempfile::TempDir;
+use trireme_engine::engine::{Engine, EngineOptions};
+use trireme_engine::watch::Hub;
 
 use super::log::LogStore;
 use super::snapshot::SnapshotData;
 use super::state_machine::{Flush, StateMachine};
 use super::types::{LogEntry, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id};
-use crate::engine::{Engine, EngineOptions};
-use crate::watch::Hub;
 
 /// State machine that fills gaps between entries with blank ones. The suite leaves gaps, which no leader does, and the
 /// real state machine rejects them.

@@ -31,7 +31,7 @@ openraft::declare_raft_types!(
 /// Leader that proposed an entry. The term identifies it.
 pub(crate) type CommittedLeaderId = openraft::alias::CommittedLeaderIdOf<TypeConfig>;
 /// Term and index of a log entry.
-pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;
+pub(super) type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
 /// Payload of a log entry.
 pub(crate) type Payload = EntryPayload<Command, u64, MemberNode>;

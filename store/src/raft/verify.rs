@@ -5,10 +5,10 @@
 //! are applied once a majority has them, which need not include this server's disk.
 
 use openraft::storage::{RaftLogReader, RaftLogStorage};
+use trireme_engine::engine::AppliedPosition;
 
 use super::log::LogStore;
 use super::types::LogId;
-use crate::engine::AppliedPosition;
 
 /// Facts from the log about the position of the state.
 #[derive(Debug, Clone, Copy, Default)]

@@ -11,11 +11,11 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use trireme_kv::Leadership;
+use trireme_kv::metrics::Counter;
 
 use super::maintenance::storage_failed;
 use super::types::{LogId, MemberNode, StoredMembership, TypeConfig};
-use crate::kv::Leadership;
-use crate::metrics::Counter;
 use crate::quarantine::Gate;
 
 /// Raft role of a server.
@@ -56,17 +56,17 @@ pub struct Member {
 
 /// Current view of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ClusterView {
+pub struct ClusterView {
     /// Raft term.
-    pub(crate) term: u64,
+    pub term: u64,
     /// Role of this server.
-    pub(crate) role: Role,
+    pub role: Role,
     /// Raft id of the leader, if known.
-    pub(crate) leader: Option<u64>,
+    pub leader: Option<u64>,
     /// Members ordered by id.
-    pub(crate) members: Arc<Vec<Member>>,
+    pub members: Arc<Vec<Member>>,
     /// Reason why consensus has ended on this server, if it has.
-    pub(crate) stopped: Option<String>,
+    pub stopped: Option<String>,
 }
 
 impl ClusterView {
@@ -87,7 +87,7 @@ impl ClusterView {
         }
     }
 
-    pub(crate) fn member(&self, id: u64) -> Option<&Member> {
+    pub fn member(&self, id: u64) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
     }
 }
@@ -117,15 +117,15 @@ fn members(stored: &StoredMembership) -> Vec<Member> {
 
 /// Receivers of the views.
 #[derive(Debug, Clone)]
-pub(crate) struct Views {
+pub struct Views {
     /// Whole view.
-    pub(crate) cluster: watch::Receiver<ClusterView>,
+    pub cluster: watch::Receiver<ClusterView>,
     /// Leadership of this server, once it may act on it.
-    pub(crate) leadership: watch::Receiver<Option<Leadership>>,
+    pub leadership: watch::Receiver<Option<Leadership>>,
     /// Members only.
-    pub(crate) members: watch::Receiver<Arc<Vec<Member>>>,
+    pub members: watch::Receiver<Arc<Vec<Member>>>,
     /// Number of changes of the leader.
-    pub(crate) leader_changes: Arc<Counter>,
+    pub leader_changes: Arc<Counter>,
 }
 
 type Metrics = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;

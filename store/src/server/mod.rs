@@ -1,6 +1,5 @@
 //! Network services of the store. They only convert and pass messages.
 
-pub(crate) mod etcd;
 mod peer;
 
 pub use peer::quarantined_peer_service;

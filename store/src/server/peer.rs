@@ -10,11 +10,11 @@ use futures::stream::BoxStream;
 use tokio::time::Instant;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
+use trireme_kv::{limits, request_id};
 use trireme_proto::peer::v1 as proto;
 use trireme_proto::peer::v1::peer_server::{Peer, PeerServer};
 
 use crate::raft::{LeaseQuestion, Node};
-use crate::{limits, request_id};
 
 /// Creates the service.
 pub(crate) fn routes(node: Arc<Node>) -> Routes {

@@ -19,13 +19,12 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
-use trireme_store::kv::{
+use trireme_kv::space::DiskSpaceLimits;
+use trireme_kv::{
     Compare, CompareResult, CompareTarget, Consistency, KeyRange, Kv, KvError, Leadership, Op, RangeRequest, Revision,
     Txn, TxnResponse,
 };
-use trireme_store::{
-    DiskSpaceLimits, MemberNode, OpenError, PeerConnector, PlainConnector, Sizes, Store, StoreConfig, Timings,
-};
+use trireme_store::{MemberNode, OpenError, PeerConnector, PlainConnector, Sizes, Store, StoreConfig, Timings};
 
 /// Maximum time for a condition to become true. Only a failing test waits that long.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -260,7 +259,7 @@ impl Cluster {
     pub async fn host_quarantined(&mut self, id: u64, cause: &str) -> JoinHandle<()> {
         let listener = self.bind(id).await;
         let routes = trireme_store::quarantined_peer_service(id, cause.to_owned());
-        tokio::spawn(async move {
+        trireme_task::spawn(async move {
             let incoming = TcpListenerStream::new(listener);
             let server = tonic::transport::Server::builder().add_routes(routes);
             server.serve_with_incoming(incoming).await.unwrap();

@@ -77,7 +77,7 @@ impl Proxies {
                 rule: watch::Sender::new(Rule::Pass),
                 held: watch::Sender::new(0),
             });
-            self.runtime.spawn(accept(listener, route.clone()));
+            self.runtime.spawn(trireme_task::boxed(accept(listener, route.clone())));
             route
         });
         *route.target.lock().unwrap() = address.to_owned();
@@ -123,7 +123,7 @@ async fn accept(listener: std::net::TcpListener, route: Arc<Route>) {
         let (client, _) = listener.accept().await.unwrap();
         let route = route.clone();
         // Connections break on purpose, so errors are ignored.
-        tokio::spawn(async move { carry(client, &route).await });
+        trireme_task::spawn(async move { carry(client, &route).await });
     }
 }
 

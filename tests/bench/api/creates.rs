@@ -88,7 +88,7 @@ pub async fn create_each(
     let mut clients = JoinSet::new();
     for index in 0..CLIENTS {
         let (way, next, pod) = (ways[index % ways.len()].clone(), next.clone(), pod.clone());
-        clients.spawn(async move {
+        clients.spawn(trireme_task::boxed(async move {
             let mut latencies = Histogram::default();
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
@@ -100,7 +100,7 @@ pub async fn create_each(
                 way.create(&pod).await?;
                 latencies.record(began.elapsed());
             }
-        });
+        }));
     }
     let mut latencies = Histogram::default();
     while let Some(done) = clients.join_next().await {

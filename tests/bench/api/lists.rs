@@ -68,7 +68,7 @@ impl Asked {
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..readers {
             let (channel, path) = (self.channel.clone(), path.to_owned());
-            tasks.spawn(async move { read_all(&channel, &path).await });
+            tasks.spawn(trireme_task::boxed(async move { read_all(&channel, &path).await }));
         }
         let (mut objects, mut bytes) = (None, 0);
         while let Some(done) = tasks.join_next().await {
@@ -152,7 +152,7 @@ impl Peak {
     fn watch(process_id: i64, before: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let is_over = stop.clone();
-        let task = tokio::spawn(async move {
+        let task = trireme_task::spawn(async move {
             let mut most = before;
             while !is_over.load(Ordering::Relaxed) {
                 most = most.max(machine::resident_bytes(process_id).unwrap_or(0));

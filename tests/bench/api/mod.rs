@@ -226,12 +226,12 @@ pub(crate) async fn fill(cluster: &Cluster, nodes: usize, pods: usize) -> Result
     let mut tasks = JoinSet::new();
     for index in 0..CLIENTS {
         let api: Api<Node> = Api::all(&client);
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             for number in (index..nodes).step_by(CLIENTS) {
                 api.create(&pods::node(number)).await?;
             }
             anyhow::Ok(())
-        });
+        }));
     }
     while let Some(done) = tasks.join_next().await {
         done??;

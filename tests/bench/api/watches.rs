@@ -162,7 +162,13 @@ async fn watch_here(servers: Servers, load: WatchLoad) -> Result<WatchOutcome> {
     let mut watchers = JoinSet::new();
     for index in 0..CONNECTIONS {
         let wire = servers.connect(index).await?;
-        watchers.spawn(watch_on(wire, index, servers.revision, load, shared.clone()));
+        watchers.spawn(trireme_task::boxed(watch_on(
+            wire,
+            index,
+            servers.revision,
+            load,
+            shared.clone(),
+        )));
     }
     let opened = timeout(DRAIN, async {
         tokio::select! {
@@ -297,7 +303,7 @@ async fn change(servers: &Servers, load: WatchLoad, shared: &Arc<Shared>) -> Res
     let mut writers = JoinSet::new();
     for index in 0..WRITERS {
         let wire = servers.connect(index).await?;
-        writers.spawn(change_on(wire, index, load, shared.clone()));
+        writers.spawn(trireme_task::boxed(change_on(wire, index, load, shared.clone())));
     }
     let (mut changes, mut events) = (0, 0);
     while let Some(done) = writers.join_next().await {

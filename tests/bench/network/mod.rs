@@ -411,7 +411,7 @@ async fn create_services(client: &Client, numbers: Range<usize>) -> Result<()> {
     let mut writers = JoinSet::new();
     for _ in 0..WRITERS {
         let (client, numbers) = (client.clone(), Arc::clone(&numbers));
-        writers.spawn(async move {
+        writers.spawn(trireme_task::boxed(async move {
             let next = || numbers.lock().ok()?.next();
             while let Some(number) = next() {
                 let own = Ipv4Addr::from_bits(Ipv4Addr::new(10, 252, 0, 0).to_bits() + u32::try_from(number)?);
@@ -429,7 +429,7 @@ async fn create_services(client: &Client, numbers: Range<usize>) -> Result<()> {
                 Api::namespaced(&client, NAMESPACE).create(&service).await?;
             }
             anyhow::Ok(())
-        });
+        }));
     }
     while let Some(done) = writers.join_next().await {
         done??;

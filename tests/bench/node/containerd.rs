@@ -108,17 +108,17 @@ impl Containerd {
         for number in 0..count {
             let (containerd, permits) = (self.clone(), Arc::clone(&permits));
             let name = format!("{name}-{number}");
-            starts.spawn(async move {
+            starts.spawn(trireme_task::boxed(async move {
                 let _permit = permits.acquire_owned().await?;
                 containerd.start(name).await
-            });
+            }));
         }
         let started: Vec<Result<String>> = starts.join_all().await;
         let took = began.elapsed();
         let mut removals = JoinSet::new();
         for sandbox in started {
             let (mut runtime, pod_sandbox_id) = (self.runtime.clone(), sandbox?);
-            removals.spawn(async move {
+            removals.spawn(trireme_task::boxed(async move {
                 let request = StopPodSandboxRequest {
                     pod_sandbox_id: pod_sandbox_id.clone(),
                 };
@@ -127,7 +127,7 @@ impl Containerd {
                     .remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id })
                     .await?;
                 anyhow::Ok(())
-            });
+            }));
         }
         removals.join_all().await.into_iter().collect::<Result<()>>()?;
         Ok(took)

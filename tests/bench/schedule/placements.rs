@@ -68,7 +68,7 @@ pub(super) async fn place<K: TypedObject>(
     let cpu_before = servers_cpu(cluster).await?;
     let created: Arc<Mutex<HashMap<String, Instant>>> = Arc::default();
     let started = Instant::now();
-    let creating = tokio::spawn(create(
+    let creating = trireme_task::spawn(create(
         clients(cluster, CONNECTIONS).await?,
         prefix.to_owned(),
         objects,
@@ -138,7 +138,7 @@ async fn create<K: TypedObject>(
     for index in 0..CLIENTS {
         let api: Api<K> = Api::namespaced(&connections[index % connections.len()], NAMESPACE);
         let (templates, created, prefix) = (Arc::clone(&templates), Arc::clone(&created), prefix.clone());
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             for number in (index..count).step_by(CLIENTS) {
                 let mut object = templates[number % templates.len()].clone();
                 let name = format!("{prefix}-{number}");
@@ -150,7 +150,7 @@ async fn create<K: TypedObject>(
                 api.create(&object).await?;
             }
             anyhow::Ok(())
-        });
+        }));
     }
     while let Some(done) = tasks.join_next().await {
         done??;

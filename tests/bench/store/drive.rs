@@ -130,10 +130,10 @@ async fn drive_here(load: Load) -> Result<Outcome> {
             outcome: Outcome::default(),
         };
         let (barrier, lead_in, measured) = (barrier.clone(), load.lead_in, load.measured);
-        tasks.spawn(async move {
+        tasks.spawn(trireme_task::boxed(async move {
             barrier.wait().await;
             lane.run(lead_in, measured).await
-        });
+        }));
     }
     let mut all = Outcome::default();
     while let Some(outcome) = tasks.join_next().await {

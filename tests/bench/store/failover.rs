@@ -49,7 +49,7 @@ impl Session<'_> {
             }
             let mut pulse = Pulse::connect(&address, PERIOD, self.sizes.value_bytes).await?;
             let killed = killed.clone();
-            clients.spawn(async move {
+            clients.spawn(trireme_task::boxed(async move {
                 let mut acknowledged = None;
                 let deadline = Instant::now() + BEFORE + PATIENCE;
                 pulse
@@ -62,7 +62,7 @@ impl Session<'_> {
                     })
                     .await?;
                 anyhow::Ok(acknowledged)
-            });
+            }));
         }
         sleep(BEFORE).await;
         let at = Instant::now();

@@ -37,7 +37,7 @@ impl Session<'_> {
             // It starts before the measured writes and ends after them.
             measured: self.sizes.measured + self.sizes.lead_in,
         };
-        let flood = tokio::spawn(drive(flood));
+        let flood = trireme_task::spawn(drive(flood));
         let beside = self
             .load("small puts beside a flood", self.addresses(), WRITERS, kind)
             .await?

@@ -195,7 +195,7 @@ async fn longest_gap(
 ) -> Result<Duration> {
     let over = Arc::new(AtomicBool::new(false));
     let stop = over.clone();
-    let pulses = tokio::spawn(on_own_thread(move || async move {
+    let pulses = trireme_task::spawn(on_own_thread(move || async move {
         let gaps = endpoints.iter().map(|endpoint| gap_at(endpoint, value_bytes, &stop));
         let gaps = futures::future::try_join_all(gaps).await?;
         Ok(gaps.into_iter().max().unwrap_or_default())

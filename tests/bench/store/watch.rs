@@ -109,7 +109,12 @@ async fn watch_here(load: WatchLoad) -> Result<WatchOutcome> {
     for index in 0..connections {
         let watchers = load.watchers / connections + usize::from(index < load.watchers % connections);
         let wire = Wire::connect(&load.endpoints[index % load.endpoints.len()]).await?;
-        tasks.spawn(watch_on(wire, watchers, load.clone(), shared.clone()));
+        tasks.spawn(trireme_task::boxed(watch_on(
+            wire,
+            watchers,
+            load.clone(),
+            shared.clone(),
+        )));
     }
     let idle_and_writes = async {
         shared.opened.wait().await;

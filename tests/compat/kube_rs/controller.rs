@@ -109,8 +109,8 @@ async fn scenario(cluster: &Cluster) -> Result<()> {
     }
 
     let progress = Arc::new(Progress::default());
-    let controller = tokio::spawn(control(client.clone(), Arc::clone(&progress)));
-    let writer = tokio::spawn(write(api.clone(), Arc::clone(&progress)));
+    let controller = trireme_task::spawn(control(client.clone(), Arc::clone(&progress)));
+    let writer = trireme_task::spawn(write(api.clone(), Arc::clone(&progress)));
     for _ in 0..KILLS {
         progress.rounds(ROUNDS_BETWEEN).await?;
         let leader = cluster.leader().await?;
@@ -153,7 +153,7 @@ fn configmaps(client: &Client) -> Api<ConfigMap> {
 /// Starts a watcher and waits for its initial list. Returns the task with its record.
 async fn attached(api: &Api<ConfigMap>) -> Result<JoinHandle<Result<Record>>> {
     let (begun, has_begun) = oneshot::channel();
-    let task = tokio::spawn(follow(api.clone(), begun));
+    let task = trireme_task::spawn(follow(api.clone(), begun));
     tokio::time::timeout(PATIENCE, has_begun)
         .await
         .context("a watcher to begin")??;

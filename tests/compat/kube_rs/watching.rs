@@ -102,7 +102,7 @@ pub(super) async fn a_reflector(client: &Client) -> Result<()> {
         .default_backoff()
         .reflect(writer)
         .for_each(|_| async {});
-    let reflecting = tokio::spawn(stream);
+    let reflecting = trireme_task::spawn(stream);
     reader.wait_until_ready().await?;
     for index in 0..20 {
         let kept = if index % 2 == 0 { "yes" } else { "no" };

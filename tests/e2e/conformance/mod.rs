@@ -32,12 +32,14 @@ async fn nodes_conform() -> Result<()> {
         ..in_containers()
     };
     let cluster = Cluster::start(options).await?;
-    let conform = async {
-        containers::see_their_surroundings(&cluster).await?;
-        updates::reach_running_pods(&cluster).await?;
-        pods::take_their_course(&cluster).await
-    };
-    cluster.with_logs(conform.await)
+    let tables = [
+        containers::see_their_surroundings(&cluster).await,
+        updates::reach_running_pods(&cluster).await,
+        pods::take_their_course(&cluster).await,
+    ];
+    let failed = tables.into_iter().filter_map(Result::err);
+    let problems: Vec<_> = failed.map(|error| format!("{error:#}")).collect();
+    cluster.with_logs(report(&problems))
 }
 
 /// Reads a table.

@@ -45,7 +45,7 @@ impl Http2 {
         let mut begun = Self {
             writer,
             queue: PREFACE.to_vec(),
-            reader: tokio::spawn(read(reader)),
+            reader: trireme_task::spawn(read(reader)),
         };
         begun.frame(SETTINGS, 0, 0, &[]);
         begun.send().await?;

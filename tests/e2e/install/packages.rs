@@ -97,12 +97,21 @@ fn serves_until_removed(run: &dyn Fn(&str) -> Result<String>, update: &str, remo
 
 #[test]
 fn a_program_for_a_newer_glibc_is_refused() -> Result<()> {
-    let output = Command::new(workspace().join("deploy/package/check-portable.sh"))
-        .arg(program())
-        .output()?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    // The tests are built with the compilers of this machine.
-    ensure!(!output.status.success() && said.contains("libstdc++.so.6"), "{said}");
+    let objections = |binary: &Path| {
+        let output = Command::new(workspace().join("deploy/package/check-portable.sh"))
+            .arg(binary)
+            .output()?;
+        ensure!(!output.status.success(), "{} was accepted", binary.display());
+        Ok(String::from_utf8(output.stderr)?)
+    };
+    let said = objections("/bin/bash".as_ref())?;
+    ensure!(said.contains("needs the library libtinfo"), "{said}");
+    // The tests are built against this host's glibc. RocksDB is linked statically.
+    let said = objections(&program())?;
+    ensure!(
+        !said.contains("rocksdb") && !said.contains("looks for libraries"),
+        "{said}"
+    );
     ensure!(said.contains("GLIBC_2.34,") && !said.contains("GLIBC_2.2.5,"), "{said}");
     Ok(())
 }

@@ -9,7 +9,7 @@ mod machine;
 mod owners;
 mod snapshot;
 
-use trireme_control_plane::fuzz as server;
+use trireme_apiserver::fuzz as server;
 use trireme_store::fuzz as store;
 
 /// A decoder of external data.
@@ -163,8 +163,8 @@ pub static ALL: &[Target] = &[
     target!(
         "etcd",
         "a request of etcd's API",
-        store::etcd_request,
-        store::etcd_request_seeds,
+        trireme_etcd::fuzz::etcd_request,
+        trireme_etcd::fuzz::etcd_request_seeds,
         (64 * KIB, 256)
     ),
     target!(
@@ -238,8 +238,8 @@ pub static ALL: &[Target] = &[
     target!(
         "continue-token",
         "where the next page of a list begins",
-        server::continue_token,
-        server::continue_token_seeds,
+        trireme_registry::fuzz::continue_token,
+        trireme_registry::fuzz::continue_token_seeds,
         (16 * KIB, 64)
     ),
     target!(

@@ -137,8 +137,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_was_not_synced_is_gone_when_the_power_is() {
-        if !nix::unistd::geteuid().is_root() {
-            eprintln!("not tested: only root can mount");
+        if !trireme_require::root() {
             return;
         }
         let folder = tempfile::tempdir().unwrap();

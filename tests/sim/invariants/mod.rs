@@ -17,7 +17,8 @@ mod watch_rules;
 
 use std::collections::BTreeMap;
 
-use trireme_store::{StoreStatus, kv::KeyValue, sim::Committed};
+use trireme_kv::KeyValue;
+use trireme_store::{StoreStatus, sim::Committed};
 
 use super::{
     client::ClientRecord,

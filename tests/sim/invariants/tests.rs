@@ -30,7 +30,7 @@ fn seen(machine: MachineId, term: u64, index: u64) -> Seen {
             state_hash_index: index,
             state_hash: format!("hash of {index}"),
             idle: std::time::Duration::ZERO,
-            flow_control: trireme_store::flow_control::FlowControlUsage::default(),
+            flow_control: trireme_kv::flow_control::FlowControlUsage::default(),
         },
         quarantined: None,
         committed: vec![entry(index, term, Content::Command)],

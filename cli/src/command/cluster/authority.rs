@@ -2,15 +2,15 @@
 
 use anyhow::Result;
 use clap::Args;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::limits;
+use trireme_cli_runtime::output::{print, say};
+use trireme_cli_runtime::session::Session;
 use trireme_client::Link;
 use trireme_proto::v1::keys_client::KeysClient;
 use trireme_proto::v1::{AuthorityAction, RotateAuthorityRequest, RotateAuthorityResponse};
 
 use super::keys::certificates_text;
-use crate::exit::{Exit, Failure};
-use crate::limits;
-use crate::output::{print, say};
-use crate::session::Session;
 
 /// Steps as users see them.
 const STEPS: [&str; 4] = [

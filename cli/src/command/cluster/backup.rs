@@ -16,16 +16,15 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use tokio::time::Instant;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::output::{say, size};
+use trireme_cli_runtime::session::Session;
+use trireme_cli_runtime::{limits, tell_part};
 use trireme_client::Link;
-use trireme_control_plane::BackupFile;
 use trireme_proto::files;
 use trireme_proto::v1::cluster_client::ClusterClient;
 use trireme_proto::v1::{BackupChunk, BackupInfo, BackupRequest};
-
-use crate::exit::{Exit, Failure};
-use crate::limits;
-use crate::output::{say, size};
-use crate::session::Session;
+use trireme_store::BackupFile;
 
 /// Flags of `cluster backup`.
 #[derive(Debug, Args)]
@@ -186,7 +185,7 @@ pub(crate) async fn save(session: &Session, path: &Path) -> Result<(BackupInfo, 
     out.sync_all().with_context(cannot_write)?;
     let bytes = progress.end();
     let written = path.to_owned();
-    let checked = tokio::task::spawn_blocking(move || BackupFile::open(&written)).await?;
+    let checked = trireme_task::spawn_blocking(move || BackupFile::open(&written)).await?;
     checked.map_err(|error| broken(&format!("the received backup is incomplete or damaged: {error}")))?;
     Ok((info, bytes, started.elapsed().as_secs_f64()))
 }

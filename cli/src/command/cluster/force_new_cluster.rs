@@ -5,18 +5,18 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Error, Result};
 use clap::Args;
-use trireme_control_plane::encryption::RecoveryError;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::output::{print, say};
 use trireme_control_plane::server::{
     ForceNewClusterError, OldKeys, Restore, inspect, recover as recover_data, restore as restore_backup,
 };
-use trireme_control_plane::{BackupError, RecoverError, RestoreError, SurvivingReplica};
-use trireme_logic::human::shell_word;
+use trireme_kinds::human::shell_word;
+use trireme_pki::encryption::RecoveryError;
+use trireme_store::{BackupError, RecoverError, RestoreError, SurvivingReplica};
 
 use super::backup::source::{SourceArgs, failure, show_step, warn_unless_exact};
 use crate::command::server::host_name;
-use crate::exit::{Exit, Failure};
 use crate::local::layout::Layout;
-use crate::output::{print, say};
 
 /// Flags of `cluster restore`.
 #[derive(Debug, Args)]

@@ -6,21 +6,20 @@ use anyhow::{Context, Result};
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use trireme_base::environment::Environment;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::limits;
+use trireme_cli_runtime::output::table::Table;
+use trireme_cli_runtime::output::{Format, OutputArgs, print, say, show, warn};
+use trireme_cli_runtime::session::Session;
 use trireme_client::Link;
-use trireme_control_plane::encryption::{RecoveryKey, RecoveryKeys};
-use trireme_control_plane::environment::Environment;
+use trireme_pki::encryption::{RecoveryKey, RecoveryKeys};
 use trireme_proto::files::replace_file;
 use trireme_proto::v1::keys_client::KeysClient;
 use trireme_proto::v1::{
     Certificate, EncryptionKey, GetRecoveryKeyRequest, ListCertificatesRequest, ListEncryptionKeysRequest,
     ListEncryptionKeysResponse, RotateClusterKeyRequest, RotateEncryptionKeyRequest,
 };
-
-use crate::exit::{Exit, Failure};
-use crate::limits;
-use crate::output::table::Table;
-use crate::output::{Format, OutputArgs, print, say, show, warn};
-use crate::session::Session;
 
 /// Mode of the file with the recovery key.
 const KEY_FILE_MODE: u32 = 0o600;

@@ -4,13 +4,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::Args;
+use trireme_cli_runtime::output::{print, say};
+use trireme_cli_runtime::session::Session;
 use trireme_client::Kubeconfig;
 use trireme_client::join::renew;
 use trireme_control_plane::server::new_admin_kubeconfig;
-
-use crate::command::auth::write_kubeconfig;
-use crate::output::{print, say};
-use crate::session::Session;
+use trireme_kubectl::auth::write_kubeconfig;
 
 /// Flags of `cluster kubeconfig`.
 #[derive(Debug, Args)]

@@ -3,16 +3,16 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Map, Value, json};
-use trireme_control_plane::settings::{ClusterSettings, NAME, NAMESPACE, Setting};
+use trireme_base::settings::{ClusterSettings, NAME, NAMESPACE, Setting};
+use trireme_cli_runtime::exit::Failure;
+use trireme_cli_runtime::object::Object;
+use trireme_cli_runtime::output::table::Table;
+use trireme_cli_runtime::output::{OutputArgs, show};
+use trireme_cli_runtime::resolve::{Discovery, reference};
+use trireme_cli_runtime::resources::{WriteOptions, object_of};
+use trireme_cli_runtime::session::Session;
 
 use crate::command::server::set_setting;
-use crate::exit::Failure;
-use crate::object::Object;
-use crate::output::table::Table;
-use crate::output::{OutputArgs, show};
-use crate::resolve::{Discovery, reference};
-use crate::resources::{WriteOptions, object_of};
-use crate::session::Session;
 
 /// Flags of `cluster settings`.
 #[derive(Debug, Args)]

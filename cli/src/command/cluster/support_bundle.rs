@@ -9,18 +9,19 @@ use anyhow::{Context, Result};
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::Value;
-use trireme_proto::v1::{ListCertificatesRequest, StatusResponse, keys_client::KeysClient};
+use trireme_cli_runtime::exit::Failure;
+use trireme_cli_runtime::http::{Connector, fetch};
+use trireme_cli_runtime::output::say;
+use trireme_cli_runtime::resolve::{Discovery, reference};
+use trireme_cli_runtime::resources::Selection;
+use trireme_cli_runtime::session::Session;
+use trireme_cli_runtime::{duration, limits, tell};
+use trireme_proto::v1::keys_client::KeysClient;
+use trireme_proto::v1::{ListCertificatesRequest, StatusResponse};
 use trireme_proto::yaml;
 
 use super::to_json;
-use crate::http::{Connector, fetch};
-use crate::limits;
-use crate::output::say;
-use crate::resolve::{Discovery, reference};
-use crate::resources::Selection;
-use crate::session::Session;
 use crate::support::{Bundle, machine, redact};
-use crate::{duration, exit::Failure};
 
 /// Types of objects in the bundle. Secrets and ConfigMaps are never among them.
 const TYPES: [&str; 13] = [

@@ -13,7 +13,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use futures::{StreamExt, stream};
+use program::Program;
 use tokio::time::Instant;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::output::{say, size};
+use trireme_cli_runtime::session::Session;
+use trireme_cli_runtime::{duration, limits};
 use trireme_client::programs::chunks_of;
 use trireme_client::{ApiError, ClientError, Link};
 use trireme_proto::v1::upgrades_client::UpgradesClient;
@@ -22,12 +27,7 @@ use trireme_proto::v1::{
     StatusResponse, Upgrade, UpgradeHeader, UpgradePhase,
 };
 
-use crate::exit::{Exit, Failure};
 use crate::local::progress::Progress;
-use crate::output::{say, size};
-use crate::session::Session;
-use crate::{duration, limits};
-use program::Program;
 
 /// Flags of `cluster upgrade`.
 #[derive(Debug, Args)]

@@ -7,23 +7,23 @@ use std::net::IpAddr;
 
 use anyhow::Result;
 use clap::Args;
-use trireme_control_plane::{ConnectionPath, MayList};
-use trireme_logic::facts::endpoint_slices::SERVICE_NAME;
-use trireme_logic::kind::{Kind, KindInfo, metadata_of};
-use trireme_logic::network::settings;
-use trireme_logic::object::ObjectKey;
-use trireme_logic::world::World;
-use trireme_node_agent::network::plan::Protocol;
+use trireme_apimachinery::kind_info::KindInfo;
+use trireme_apiserver::page::{ConnectionPath, MayList};
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::output::print;
+use trireme_cli_runtime::resources::Selection;
+use trireme_cli_runtime::session::Session;
+use trireme_cli_runtime::world::{WorldReader, by_field, by_labels};
+use trireme_kinds::facts::endpoint_slices::SERVICE_NAME;
+use trireme_kinds::kind::{Kind, metadata_of};
+use trireme_kinds::object::ObjectKey;
+use trireme_network::plan::Protocol;
 use trireme_proto::api::core::v1::{ConfigMap, Namespace, Node, Pod, Service};
 use trireme_proto::api::discovery::v1::EndpointSlice;
 use trireme_proto::api::networking::v1::NetworkPolicy;
+use trireme_world::World;
 
 use self::path::{explain, render};
-use crate::exit::{Exit, Failure};
-use crate::output::print;
-use crate::resources::Selection;
-use crate::session::Session;
-use crate::world::{WorldReader, by_field, by_labels};
 
 const TARGET_HELP: &str = "write for example hello:80, 10.96.0.10:53/UDP or pod/NAME";
 
@@ -107,9 +107,9 @@ pub(super) async fn run(args: &NetworkArgs, session: &Session) -> Result<()> {
             .help("see `trireme get pods -A`")
             .into());
     };
-    let settings = by_field("metadata.name", settings::NAME);
+    let settings = by_field("metadata.name", trireme_admission::network_settings::NAME);
     reader
-        .read_if_allowed::<ConfigMap>(settings::NAMESPACE, &settings)
+        .read_if_allowed::<ConfigMap>(trireme_admission::network_settings::NAMESPACE, &settings)
         .await?;
     reader.read_if_allowed::<Node>("", &all).await?;
     reader.read_if_allowed::<Namespace>("", &all).await?;

@@ -3,16 +3,16 @@
 use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use tokio::time::Instant;
+use trireme_apiserver::handlers::check_drill;
+use trireme_cli_runtime::exit::Failure;
+use trireme_cli_runtime::limits;
 use trireme_client::{ClientError, Link};
-use trireme_control_plane::check_drill;
 use trireme_proto::v1::cluster_client::ClusterClient;
 use trireme_proto::v1::drills_client::DrillsClient;
 use trireme_proto::v1::{DrillFault, EndDrillRequest, StartDrillRequest, StatusRequest, StatusResponse};
 
 use super::report::Finding;
 use super::{Gameday, Server, eventually};
-use crate::exit::Failure;
-use crate::limits;
 
 impl Gameday<'_> {
     /// Runs one drill. An error means that the fault has not started.

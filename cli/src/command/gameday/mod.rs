@@ -15,20 +15,20 @@ use clap::{Args, ValueEnum};
 use jiff::Timestamp;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
+use trireme_apiserver::handlers::check_drill;
+use trireme_base::limits::DRILL_MAX;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::output::{OutputArgs, is_confirmed, print, show, warn};
+use trireme_cli_runtime::session::Session;
+use trireme_cli_runtime::{duration, limits};
 use trireme_client::{Api, Client, ClientConfig, DeleteOptions};
-use trireme_control_plane::check_drill;
-use trireme_control_plane::limits::DRILL_MAX;
 use trireme_proto::api::core::v1::Namespace;
 use trireme_proto::api::meta::v1::ObjectMeta;
 use trireme_proto::v1::{DrillFault, Member, StatusResponse};
 
 use self::report::{DrillResult, Finding};
 use self::writers::Writers;
-use crate::exit::{Exit, Failure};
 use crate::local::progress::Progress;
-use crate::output::{OutputArgs, is_confirmed, print, show, warn};
-use crate::session::Session;
-use crate::{duration, limits};
 
 /// Flags of `gameday`.
 #[derive(Debug, Args)]

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-
-use crate::output::table::Table;
+use trireme_cli_runtime::output::table::Table;
 
 /// Test writes during one drill.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

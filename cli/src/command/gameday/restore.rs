@@ -10,13 +10,13 @@ use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use tokio::process::Command;
 use tokio::time::Instant;
+use trireme_cli_runtime::duration;
+use trireme_cli_runtime::exit::Failure;
 use trireme_control_plane::offline;
 
 use super::Gameday;
 use super::report::Finding;
 use crate::command::cluster::download_backup;
-use crate::duration;
-use crate::exit::Failure;
 
 /// A backup on this machine.
 struct Source {
@@ -32,7 +32,7 @@ struct Source {
 impl Gameday<'_> {
     pub(super) async fn restore(&self) -> Result<Finding> {
         // It gets all data of the cluster.
-        let scratch = crate::scratch::directory("trireme-gameday.")?;
+        let scratch = trireme_cli_runtime::scratch::directory("trireme-gameday.")?;
         let source = match self.last_backup().await? {
             Some(source) => source,
             None => self.download(scratch.path().join("backup")).await?,
@@ -50,7 +50,7 @@ impl Gameday<'_> {
         }
         finding.recovery = Some(start.elapsed());
         let prefix = format!("/registry/core/configmaps/{}/", self.namespace);
-        let (objects, written) = tokio::task::spawn_blocking(move || read(&data_dir, &prefix)).await??;
+        let (objects, written) = trireme_task::spawn_blocking(move || read(&data_dir, &prefix)).await??;
         finding.lost = source.expected.difference(&written).cloned().collect();
         let secrets = match self.args.recovery_key {
             Some(_) => "the recovery key opens it",

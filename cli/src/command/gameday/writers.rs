@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use anyhow::{Result, bail};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+use trireme_cli_runtime::limits;
 use trireme_client::Api;
 use trireme_proto::api::core::v1::ConfigMap;
 use trireme_proto::api::meta::v1::ObjectMeta;
 
 use super::report::WriteCounts;
 use super::{Server, eventually};
-use crate::limits;
 
 /// One attempt to write.
 struct Attempt {
@@ -40,7 +40,7 @@ impl Writers {
         let maps = |server: &Server| Api::<ConfigMap>::namespaced(&server.client, namespace);
         let start = |server: &Server| {
             let writer = write(server.clone(), maps(server), attempts.clone());
-            AbortOnDropHandle::new(tokio::spawn(writer))
+            AbortOnDropHandle::new(trireme_task::spawn(writer))
         };
         let tasks = servers.iter().map(start).collect();
         let named = |server: &Server| (server.member.name.clone(), maps(server));

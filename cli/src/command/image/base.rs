@@ -4,11 +4,11 @@
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
-use trireme_node_agent::image::{Archive, ArchiveImage, runtime_name};
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::session::Session;
+use trireme_image::{Archive, ArchiveImage, runtime_name};
 
 use super::transfer;
-use crate::exit::{Exit, Failure};
-use crate::session::Session;
 
 const REMEDY: &str = "pin the image with @sha256:, or name a node that you trust with --base-node";
 

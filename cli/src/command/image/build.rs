@@ -6,15 +6,16 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use clap::Args;
 use tempfile::TempDir;
-use trireme_node_agent::image::build::{Build, BuildError, BuildRequest, BuiltImage};
-use trireme_node_agent::image::{is_latest, short_name};
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::output::{say, size, warn};
+use trireme_cli_runtime::session::{ConnectArgs, Session};
+use trireme_cli_runtime::tell;
+use trireme_image::build::{Build, BuildError, BuildRequest, BuiltImage};
+use trireme_image::{is_latest, short_name};
 
 use super::base;
 use super::import::{Content, send_to_nodes};
 use super::transfer::ready_nodes;
-use crate::exit::{Exit, Failure};
-use crate::output::{say, size, warn};
-use crate::session::{ConnectArgs, Session};
 
 /// Flags of `image build`.
 #[derive(Debug, Args)]
@@ -85,7 +86,7 @@ pub(super) async fn run(args: BuildArgs, connect: &ConnectArgs) -> Result<()> {
         Some(session) => ready_nodes(session, &args.nodes).await?,
         None => Vec::new(),
     };
-    let scratch = crate::scratch::directory("trireme-image.")?;
+    let scratch = trireme_cli_runtime::scratch::directory("trireme-image.")?;
     let mut archives = BTreeMap::new();
     if let Some(session) = session.as_ref().filter(|_| !bases.is_empty()) {
         let sources = ready_nodes(session, args.base_node.as_slice()).await?;
@@ -146,7 +147,7 @@ async fn build_image(
 ) -> Result<(BuiltImage, PathBuf)> {
     let output = args.output.clone().unwrap_or_else(|| scratch.path().join("image.tar"));
     let (quiet, path) = (args.quiet, output.clone());
-    let built = tokio::task::spawn_blocking(move || {
+    let built = trireme_task::spawn_blocking(move || {
         build.run(&archives, &path, &mut |line| {
             if !quiet {
                 tell!("{line}");

@@ -8,15 +8,15 @@ use anyhow::{Context, Result};
 use clap::Args;
 use futures::{StreamExt, stream};
 use tokio::time::Instant;
-use trireme_node_agent::image::{Archive, short_name};
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::outcomes::Outcomes;
+use trireme_cli_runtime::output::{say, size};
+use trireme_cli_runtime::session::Session;
+use trireme_cli_runtime::{limits, tell, tell_part};
+use trireme_image::{Archive, short_name};
 use trireme_schema::text::counted;
 
 use super::transfer::{self, ready_nodes};
-use crate::exit::{Exit, Failure};
-use crate::limits;
-use crate::outcomes::Outcomes;
-use crate::output::{say, size};
-use crate::session::Session;
 
 /// Flags of `image import`.
 #[derive(Debug, Args)]

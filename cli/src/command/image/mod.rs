@@ -8,8 +8,7 @@ mod transfer;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-
-use crate::session::{ConnectArgs, Session};
+use trireme_cli_runtime::session::{ConnectArgs, Session};
 
 /// Flags of `image`.
 #[derive(Debug, Args)]

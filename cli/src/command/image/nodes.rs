@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use clap::Args;
 use futures::{StreamExt, stream};
-use trireme_node_agent::image::{runtime_name, short_name};
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::limits;
+use trireme_cli_runtime::outcomes::Outcomes;
+use trireme_cli_runtime::output::table::Table;
+use trireme_cli_runtime::output::{print, say, size};
+use trireme_cli_runtime::session::Session;
+use trireme_image::{runtime_name, short_name};
 use trireme_proto::v1::NodeImage;
 
 use super::transfer::{self, ready_nodes};
-use crate::exit::{Exit, Failure};
-use crate::limits;
-use crate::outcomes::Outcomes;
-use crate::output::table::Table;
-use crate::output::{print, say, size};
-use crate::session::Session;
 
 /// Number of digits of an id that are shown.
 const ID_DIGITS: usize = 12;

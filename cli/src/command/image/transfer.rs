@@ -5,16 +5,16 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::limits;
+use trireme_cli_runtime::output::warn;
+use trireme_cli_runtime::pod_stream::{PodStream, end_of_input, input, open_target, result_of};
+use trireme_cli_runtime::session::Session;
 use trireme_client::Api;
 use trireme_proto::TypedObject;
 use trireme_proto::api::core::v1::Node;
-use trireme_proto::v1::{ImageAction, ImageOperation, NodeImage, NodeImages, StreamTarget, stream_target::Action};
-
-use crate::exit::{Exit, Failure};
-use crate::limits;
-use crate::output::warn;
-use crate::pod_stream::{PodStream, end_of_input, input, open_target, result_of};
-use crate::session::Session;
+use trireme_proto::v1::stream_target::Action;
+use trireme_proto::v1::{ImageAction, ImageOperation, NodeImage, NodeImages, StreamTarget};
 
 /// Returns the names of the given nodes, or of all. Leaves out nodes that are not ready, with a warning.
 pub(super) async fn ready_nodes(session: &Session, wanted: &[String]) -> Result<Vec<String>> {

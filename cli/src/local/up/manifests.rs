@@ -1,21 +1,20 @@
 //! Applies the manifests given to `up` and waits until their pods are running.
 
 use anyhow::Result;
+use trireme_admission::apply::CLIENT_SIDE_APPLIER;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::follow::Follow;
+use trireme_cli_runtime::input::manifest::Document;
+use trireme_cli_runtime::object::Object;
+use trireme_cli_runtime::resolve::reference;
+use trireme_cli_runtime::resources::Selection;
+use trireme_cli_runtime::session::Session;
+use trireme_cli_runtime::write_args::WriteArgs;
+use trireme_cli_runtime::{limits, rollout};
 use trireme_client::{Client, Kubeconfig};
-use trireme_logic::apply::CLIENT_SIDE_APPLIER;
+use trireme_kubectl::apply::Applier;
 
 use super::{Up, is_ready};
-use crate::command::apply::Applier;
-use crate::exit::{Exit, Failure};
-use crate::follow::Follow;
-use crate::input::manifest::Document;
-use crate::limits;
-use crate::object::Object;
-use crate::resolve::reference;
-use crate::resources::Selection;
-use crate::rollout;
-use crate::session::Session;
-use crate::write_args::WriteArgs;
 
 impl Up {
     /// Applies manifests and waits until their pods are running.
@@ -135,8 +134,9 @@ fn reason_of(pod: &Object) -> Option<String> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn pods_say_why_they_do_not_run() {

@@ -2,17 +2,18 @@
 
 use anyhow::Result;
 use tokio::time::Instant;
+use trireme_admission::PERMANENT_NAMESPACES;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::limits;
+use trireme_cli_runtime::object::Object;
+use trireme_cli_runtime::resolve::{Discovery, reference};
+use trireme_cli_runtime::resources::{Resources, Selection};
 use trireme_client::{Api, Client, ClientError};
-use trireme_logic::admission::PERMANENT_NAMESPACES;
-use trireme_proto::{api::core::v1::Namespace, v1::Member};
+use trireme_proto::api::core::v1::Namespace;
+use trireme_proto::v1::Member;
 
 use super::{Up, is_ready};
-use crate::exit::{Exit, Failure};
-use crate::limits;
 use crate::local::process::{ProcessRecord, log_tail};
-use crate::object::Object;
-use crate::resolve::{Discovery, reference};
-use crate::resources::{Resources, Selection};
 
 /// Taints that keep pods away from a node that is not ready. They go a moment after its condition has changed.
 const UNREADY_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
@@ -37,7 +38,7 @@ impl Up {
         let log = self.layout.log(name);
         let tail = log_tail(&log);
         let said = tail.iter().rev().find_map(|line| line.strip_prefix("error: "));
-        let exit = crate::exit::EXIT_CODES
+        let exit = trireme_cli_runtime::exit::EXIT_CODES
             .iter()
             .map(|(exit, _)| *exit)
             .find(|exit| status.code() == Some(*exit as i32));

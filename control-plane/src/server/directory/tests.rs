@@ -2,14 +2,12 @@
 
 use std::{net::Ipv4Addr, sync::atomic::Ordering};
 
+use trireme_base::environment::testing::manual;
+use trireme_pki::{Authorities, certificate_expiry, renewal_due};
 use trireme_store::Timings;
 
 use super::*;
-use crate::{
-    environment::testing::manual,
-    pki::{Authorities, certificate_expiry, renewal_due},
-    server::admin_access::{AdminAccess, new_admin_kubeconfig},
-};
+use crate::server::admin_access::{AdminAccess, new_admin_kubeconfig};
 
 const DAY_SECONDS: i64 = 86_400;
 
@@ -32,7 +30,7 @@ fn config(directory: &Path, host: &str, alt_names: &[&str]) -> ServerConfig {
         authentication: Default::default(),
         explain_connection: None,
         switcher: Default::default(),
-        #[cfg(feature = "faults")]
+        #[cfg(any(debug_assertions, feature = "faults"))]
         faults: Default::default(),
     }
 }
@@ -132,7 +130,7 @@ async fn an_admins_certificate_is_renewed_long_before_it_ends() {
     };
     let first = read().identity.expect("a certificate").cert_pem;
     for (days, renewed) in [(200, false), (250, true), (251, false)] {
-        let now = crate::environment::testing::START_SECONDS + days * DAY_SECONDS;
+        let now = trireme_base::environment::testing::START_SECONDS + days * DAY_SECONDS;
         clock.0.store(now, Ordering::SeqCst);
         assert_eq!(access.renew_if_due().expect("no failure"), renewed, "day {days}");
     }

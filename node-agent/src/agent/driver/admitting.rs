@@ -1,12 +1,12 @@
 //! Refuses new pods for which the node has no room, and ends pods by the node's own decision.
 
 use super::Driver;
-use crate::admission::{self, Refusal};
 use crate::agent::pods::PodState;
-use crate::events::PodEvent;
-use crate::journal::EndedByNode;
-use crate::limits;
-use crate::pod::user_namespace;
+use trireme_node_base::events::PodEvent;
+use trireme_node_base::limits;
+use trireme_pod::admission::Refusal;
+use trireme_pod::journal::EndedByNode;
+use trireme_pod::{admission, user_namespace};
 use trireme_proto::api::core::v1::Pod;
 
 impl Driver {

@@ -2,14 +2,13 @@
 
 use super::{Driver, Event};
 use crate::agent::pods::{Busy, PodState};
-use crate::events;
-use crate::limits;
 use crate::operations::Order;
-use crate::pod::{Goal, Input, Operation, Plan, Scope, machine, resize};
 use crate::session::reporter::Reporter;
-use crate::time::{Now, Tick};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use trireme_node_base::time::{Now, Tick};
+use trireme_node_base::{events, limits};
+use trireme_pod::{Goal, Input, Operation, Plan, Scope, machine, resize};
 use trireme_proto::api::core::v1::PodStatus;
 
 /// Time that each namespace has taken in one round of the event loop. A few slow pods would otherwise take all of it.
@@ -210,10 +209,10 @@ impl Driver {
                 outcome,
             }
         };
-        let abort = self.tasks.spawn(async move {
+        let abort = self.tasks.spawn(trireme_task::boxed(async move {
             let outcome = context.carry_out(order).await;
             let _ = events.send(done(outcome)).await;
-        });
+        }));
         let busy = Busy {
             operation: plan.operation,
             journal: plan.journal,
@@ -247,7 +246,7 @@ fn report(reporter: &Reporter, state: &mut PodState, status: &PodStatus, termina
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::PodIdentity;
+    use trireme_node_base::pod_spec::PodIdentity;
 
     #[test]
     fn a_slow_namespace_rests_and_others_go_on() {

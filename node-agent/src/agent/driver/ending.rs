@@ -2,14 +2,14 @@
 
 use super::{Driver, Event};
 use crate::agent::logind::{self, Announcements, ShutdownLock};
-use crate::journal::EndedByNode;
-use crate::limits;
-use crate::pod::resources::is_critical;
 use crate::shutdown::{self, RunningPod, ShutdownGrace, Step};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use trireme_node_base::limits;
+use trireme_node_base::resources::is_critical;
+use trireme_pod::journal::EndedByNode;
 
 /// Reason of pods that end with the machine, as the kubelet writes it.
 const REASON: &str = "Terminated";
@@ -64,14 +64,14 @@ impl Driver {
             return;
         }
         let events = self.own_events.clone();
-        self.tasks.spawn(async move {
+        self.tasks.spawn(trireme_task::boxed(async move {
             take_lock(delay, &events).await;
             loop {
                 let Err(error) = follow_machine(delay, &events).await;
                 tracing::warn!(%error, "cannot listen for the machine's shutdown");
                 tokio::time::sleep(limits::SHUTDOWN_RETRY_DELAY).await;
             }
-        });
+        }));
     }
 
     pub(super) fn hold_machine(&mut self, lock: ShutdownLock) {

@@ -3,14 +3,14 @@
 //! The end only starts a list. The runtime alone says what has happened, and the periodic list finds what is missed here.
 
 use super::{Driver, Event};
-use crate::limits::{EXIT_RELIST_DELAY_MIN, RELIST_PERIOD};
-use crate::runtime::{ContainerState, Inventory, Runtime};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
+use trireme_node_base::limits::{EXIT_RELIST_DELAY_MIN, RELIST_PERIOD};
+use trireme_runtime::{ContainerState, Inventory, Runtime};
 
 /// Tasks that wait for the end of running containers, by container id.
 pub(super) type ExitWatches = BTreeMap<String, AbortHandle>;
@@ -24,7 +24,7 @@ impl Driver {
             let (id, task) = ended.remove_entry(&container.id).unwrap_or_else(|| {
                 let runtime = Arc::clone(&self.context.runtime);
                 let watch = watch(runtime, container.id.clone(), self.own_events.clone());
-                (container.id.clone(), self.tasks.spawn(watch))
+                (container.id.clone(), self.tasks.spawn(trireme_task::boxed(watch)))
             });
             self.exit_watches.insert(id, task);
         }
@@ -54,7 +54,7 @@ async fn end_of(process: i32) -> io::Result<()> {
     let process = Pid::from_raw(process).ok_or(io::ErrorKind::InvalidInput)?;
     let descriptor = match pidfd_open(process, PidfdFlags::empty()) {
         Err(rustix::io::Errno::SRCH) => return Ok(()),
-        other => crate::descriptor::awaitable(other?)?,
+        other => trireme_node_base::descriptor::awaitable(other?)?,
     };
     descriptor.readable().await.map(drop)
 }

@@ -3,9 +3,9 @@
 use super::Driver;
 use super::volumes::{is_up, taken_claim};
 use crate::agent::pods::PodState;
-use crate::pod::spec::spec_of;
 use crate::session::AssignmentChange;
-use crate::time::{Now, Tick};
+use trireme_node_base::pod_spec::spec_of;
+use trireme_node_base::time::{Now, Tick};
 use trireme_proto::api::core::v1::{Pod, VolumeSource};
 
 const AFTER_RESTORE: &str =

@@ -2,16 +2,17 @@
 
 use super::{Driver, Event, READINESS_PERIOD};
 use crate::agent::pods::PodState;
-use crate::limits;
-use crate::network::pods::NodeNetwork;
-use crate::pod::spec::annotation_bytes;
-use crate::runtime::{ContainerState, Inventory, PodIdentity, RuntimeError};
 use crate::session::{Health, RunningContainers};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::time::Instant;
+use trireme_network::pods::NodeNetwork;
+use trireme_node_base::limits;
+use trireme_node_base::pod_spec::PodIdentity;
+use trireme_pod::spec::annotation_bytes;
+use trireme_runtime::{ContainerState, Inventory, RuntimeError};
 
 /// Latest answer of the container runtime about itself.
 #[derive(Debug, Default)]
@@ -151,7 +152,7 @@ impl Driver {
         );
         let counts = self.context.counts.clone();
         let network_file = self.readiness.network_file.clone();
-        self.tasks.spawn(async move {
+        self.tasks.spawn(trireme_task::boxed(async move {
             let readiness = if asks_readiness {
                 Some(runtime.check_ready().await)
             } else {
@@ -170,7 +171,7 @@ impl Driver {
                 outcome,
             };
             let _ = events.send(event).await;
-        });
+        }));
     }
 }
 
@@ -210,9 +211,9 @@ fn drop_old_sandboxes<'a>(pods: impl Iterator<Item = &'a mut PodState>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::Finish;
-    use crate::runtime::{SandboxInfo, SandboxState};
-    use crate::time::Moment;
+    use trireme_node_base::time::Moment;
+    use trireme_pod::journal::Finish;
+    use trireme_runtime::{SandboxInfo, SandboxState};
 
     #[test]
     fn a_runtime_stays_unready_until_it_says_otherwise() {

@@ -1,17 +1,17 @@
 //! Finds the log file for a request, and rotates logs for runtimes that do not.
 
 use super::{Driver, LOG_ROTATION_PERIOD};
-use crate::limits;
-use crate::logs::{LogOptions, compress_rotated, log_file, restore_rotated, shift_rotated};
-use crate::pod::containers::record_observations;
-use crate::runtime::{ContainerState, Runtime};
 use crate::session::{self, LogJob};
-use crate::time::{Moment, Now, wall_now};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::time::Instant;
+use trireme_node_base::limits;
+use trireme_node_base::logs::{LogOptions, compress_rotated, log_file, restore_rotated, shift_rotated};
+use trireme_node_base::time::{Moment, Now, wall_now};
+use trireme_pod::containers::record_observations;
 use trireme_proto::v1;
+use trireme_runtime::{ContainerState, Runtime};
 
 impl Driver {
     /// Renames large log files and tells the runtime to open new ones.
@@ -37,20 +37,20 @@ impl Driver {
         }
         let runtime = Arc::clone(&self.context.runtime);
         let compression = Arc::clone(&self.compression);
-        self.tasks.spawn(async move {
+        self.tasks.spawn(trireme_task::boxed(async move {
             let rotated = rotate_all(runtime.as_ref(), &candidates, limits::LOG_FILE_MAX_BYTES).await;
             // Compression is slow, so nothing waits for it. The next rotation of a log makes up for one that is left out.
             if !rotated.is_empty()
                 && let Ok(guard) = compression.try_lock_owned()
             {
                 for path in rotated {
-                    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || compress_rotated(&path)).await {
+                    if let Ok(Err(error)) = trireme_task::spawn_blocking(move || compress_rotated(&path)).await {
                         tracing::warn!(%error, "cannot compress a rotated log");
                     }
                 }
                 drop(guard);
             }
-        });
+        }));
     }
 
     pub(super) fn send_log(&mut self, server: String, command: v1::FetchLogs) {
@@ -81,10 +81,10 @@ impl Driver {
             running: self.running.subscribe(),
         };
         let cluster = self.cluster.clone();
-        self.tasks.spawn(async move {
+        self.tasks.spawn(trireme_task::boxed(async move {
             let _slot = slot;
             session::send_logs(cluster, job).await;
-        });
+        }));
     }
 
     pub(super) fn find_log(
@@ -152,7 +152,7 @@ async fn rotate_log(runtime: &dyn Runtime, id: &str, path: &Path, size_max: u64)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::fake::FakeRuntime;
+    use trireme_runtime::fake::FakeRuntime;
 
     #[tokio::test]
     async fn a_log_stays_in_place_if_the_runtime_does_not_open_a_new_one() {

@@ -22,46 +22,48 @@ mod streaming;
 mod tidying;
 mod volumes;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
 pub(in crate::agent) use ending::EndPolicy;
+use ending::Ending;
+use listing::RuntimeReadiness;
+use pressure::{Relief, Survey};
+use slots::StreamSlots;
+use static_pods::Static;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use trireme_client::Switcher;
+use trireme_node_base::limits;
+use trireme_node_base::pod_spec::PodIdentity;
+use trireme_node_base::time::{Now, Tick};
+use trireme_node_client::connection::Cluster;
+use trireme_pod::journal::{EndedByNode, PodJournal};
+use trireme_pod::pressure::{Condition, PressurePolicy};
+use trireme_pod::probe::{ProbeKind, ProbeState};
+use trireme_pod::{Operation, Scope};
+use trireme_proto::api::core::v1::{Container, Node, Pod};
+use trireme_proto::api::storage::v1::CsiNode;
+use trireme_runtime::{Inventory, RuntimeError};
+use trireme_stats::Measurement;
+use trireme_stats::disk::PodFiles;
+use trireme_stats::measurer::Measurer;
+use trireme_stats::monitor::Monitor;
 
 use super::images::keep_listed;
 use super::logind::ShutdownLock;
 use super::pods::PodState;
 use super::world::World;
 use crate::documents::Documents;
-use crate::journal::{EndedByNode, PodJournal};
-use crate::limits;
 use crate::operations::{OperationContext, OrderOutcome, UNEXPECTED_ADMISSION_ERROR};
-use crate::pod::probe::{ProbeKind, ProbeState};
-use crate::pod::{Operation, Scope};
-use crate::pressure::{Condition, PressurePolicy};
 use crate::prober::{Pass, Problem};
-use crate::runtime::{Inventory, PodIdentity, RuntimeError};
-use crate::session::connection::Cluster;
 use crate::session::reporter::Reporter;
 use crate::session::{self, Health, NodeReports, RunningContainers, SessionEvent};
 use crate::static_pods::{Manifests, is_mirror, of_cluster};
-use crate::time::{Now, Tick};
-use crate::usage::Measurement;
-use crate::usage::disk::PodFiles;
-use crate::usage::measurer::Measurer;
-use crate::usage::monitor::Monitor;
-use ending::Ending;
-use listing::RuntimeReadiness;
-use pressure::{Relief, Survey};
-use slots::StreamSlots;
-use static_pods::Static;
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::{mpsc, watch};
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
-use trireme_client::Switcher;
-use trireme_proto::api::core::v1::{Container, Node, Pod};
-use trireme_proto::api::storage::v1::CsiNode;
 
 /// Capacity of the event queue.
 const EVENT_QUEUE: usize = 1024;
@@ -227,10 +229,18 @@ impl Driver {
             monitor,
         };
         let mut session = session::start(&cluster, reports, told, &session_sender);
-        session.spawn(context.plugins.clone().run());
-        session.spawn(context.sub_paths.clone().run(context.layout.pods()));
-        session.spawn(crate::usage::run(Arc::clone(&context.runtime), (usage, measurements)));
-        session.spawn(keep_listed(Arc::clone(&context.runtime), node.clone()));
+        session.spawn(trireme_task::boxed(context.plugins.clone().run()));
+        session.spawn(trireme_task::boxed(
+            context.sub_paths.clone().run(context.layout.pods()),
+        ));
+        session.spawn(trireme_task::boxed(trireme_stats::run(
+            Arc::clone(&context.runtime),
+            (usage, measurements),
+        )));
+        session.spawn(trireme_task::boxed(keep_listed(
+            Arc::clone(&context.runtime),
+            node.clone(),
+        )));
         let now = Instant::now();
         let mut driver = Self {
             cluster,

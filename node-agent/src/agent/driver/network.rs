@@ -3,13 +3,13 @@
 use super::Driver;
 use crate::agent::pods::PodState;
 use crate::config::{AgentConfig, RuntimeChoice};
-use crate::network::PortScanner;
-use crate::network::local::{LocalPod, ObjectState};
-use crate::pod::spec::spec_of;
-use crate::runtime::SandboxState;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use tokio::sync::watch;
+use trireme_network::PortScanner;
+use trireme_network::local::{LocalPod, ObjectState};
+use trireme_node_base::pod_spec::spec_of;
+use trireme_runtime::SandboxState;
 
 impl Driver {
     /// Tells the cluster from now on if pods cannot get addresses, and at which ports programs of the machine listen.
@@ -20,7 +20,7 @@ impl Driver {
             let (addresses, node) = (self.context.node.addresses.clone(), self.node.clone());
             let (scanner, network) = (PortScanner::load(&config.data_dir), self.context.network.clone());
             let listing = crate::node::keep_ports_listed(scanner, network, addresses, config.tunnel_port(), node);
-            self.session.spawn(listing);
+            self.session.spawn(trireme_task::boxed(listing));
         }
     }
 
@@ -101,7 +101,8 @@ fn reported_addresses(state: &PodState) -> Option<Vec<IpAddr>> {
 #[cfg(test)]
 #[test]
 fn a_pod_counts_for_as_long_as_it_has_an_address() {
-    use crate::runtime::{PodIdentity, SandboxInfo};
+    use trireme_node_base::pod_spec::PodIdentity;
+    use trireme_runtime::SandboxInfo;
     let object = |state: &PodState| local_pod(state).map(|pod| pod.object);
     let mut state = PodState::new(PodIdentity::default());
     state.observed.sandboxes.push(SandboxInfo {
@@ -109,7 +110,7 @@ fn a_pod_counts_for_as_long_as_it_has_an_address() {
         pod: PodIdentity::default(),
         attempt: 0,
         state: SandboxState::NotReady,
-        created_at: crate::time::Moment::default(),
+        created_at: trireme_node_base::time::Moment::default(),
         addresses: vec!["10.1.2.3".parse().unwrap()],
     });
     assert_eq!(object(&state), Some(ObjectState::Unknown));

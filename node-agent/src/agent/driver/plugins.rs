@@ -1,20 +1,20 @@
 //! Tells the cluster what the node's plugins offer, and decides again on pods that wait for one.
 
 use super::{Driver, Event};
-use crate::convert::count;
-use crate::limits;
-use crate::plugins::KnownPod;
-use crate::plugins::csi::volume::{DriverVolume, must_republish, of_pod};
-use crate::pod::containers::may_run;
-use crate::pod::resources::MILLI_PER_UNIT;
-use crate::pod::spec::spec_of;
-use crate::pod::{NodeFacts, VolumeObservation};
-use crate::session::connection::Cluster;
 use crate::session::reporter::retry_delay;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::Instant;
+use trireme_node_base::convert::count;
+use trireme_node_base::limits;
+use trireme_node_base::pod_spec::spec_of;
+use trireme_node_base::resources::MILLI_PER_UNIT;
+use trireme_node_client::connection::Cluster;
+use trireme_pod::volumes::csi::{DriverVolume, must_republish, of_pod};
+use trireme_pod::{NodeFacts, VolumeObservation};
 use trireme_proto::v1;
+use trireme_runtime::may_run;
+use trireme_volume::plugins::KnownPod;
 
 impl Driver {
     /// Passes changes of plugins on as events.
@@ -22,13 +22,13 @@ impl Driver {
         let (events, mut changes) = (self.own_events.clone(), self.context.plugins.subscribe());
         // Plugins may have registered already.
         changes.mark_changed();
-        self.tasks.spawn(async move {
+        self.tasks.spawn(trireme_task::boxed(async move {
             while changes.changed().await.is_ok() {
                 if events.send(Event::PluginsChanged).await.is_err() {
                     return;
                 }
             }
-        });
+        }));
     }
 
     pub(super) fn on_plugins_changed(&mut self) {
@@ -49,7 +49,8 @@ impl Driver {
         }
         let expanded = self.context.plugins.volumes.take_expanded();
         if !expanded.is_empty() {
-            self.tasks.spawn(report_expanded(self.cluster.clone(), expanded));
+            self.tasks
+                .spawn(trireme_task::boxed(report_expanded(self.cluster.clone(), expanded)));
         }
     }
 
@@ -129,7 +130,8 @@ impl Driver {
         let claimants: Vec<String> = claims.holders().into_iter().filter(has_ended).collect();
         let ended: Vec<String> = devices.holders().into_iter().filter(has_ended).collect();
         if !claimants.is_empty() {
-            self.tasks.spawn(async move { claims.release(&claimants).await });
+            self.tasks
+                .spawn(trireme_task::boxed(async move { claims.release(&claimants).await }));
         }
         if ended.is_empty() {
             return;
@@ -137,12 +139,12 @@ impl Driver {
         for uid in &ended {
             devices.release(uid);
         }
-        self.tasks.spawn(async move {
+        self.tasks.spawn(trireme_task::boxed(async move {
             if let Err(error) = devices.save().await {
                 // The next agent frees them again.
                 tracing::warn!(%error, "cannot save the devices of containers");
             }
-        });
+        }));
     }
 
     /// Lets volumes be mounted again whose drivers want that from time to time.
@@ -166,12 +168,12 @@ impl Driver {
     pub(super) fn release_unknown_volumes(&mut self, known: &BTreeSet<String>) {
         for uid in self.context.plugins.volumes.unknown_pods(known) {
             let volumes = self.context.plugins.volumes.clone();
-            self.tasks.spawn(async move {
+            self.tasks.spawn(trireme_task::boxed(async move {
                 match volumes.release(&uid).await {
                     Ok(()) => tracing::info!(uid, "released the volumes of an unknown pod"),
                     Err(message) => tracing::warn!(uid, message, "cannot release the volumes of an unknown pod"),
                 }
-            });
+            }));
         }
     }
 }
@@ -185,7 +187,7 @@ async fn report_expanded(cluster: Cluster, expanded_claims: Vec<v1::ExpandedClai
     let mut failures = 0;
     while let Err(error) = cluster.report(request.clone()).await {
         tracing::info!(
-            error = crate::error_chain(&error),
+            error = trireme_node_base::message::error_chain(&error),
             "cannot report the new sizes of claims"
         );
         tokio::time::sleep(retry_delay(failures)).await;

@@ -4,30 +4,32 @@
 
 use super::{Driver, Event};
 use crate::agent::pods::PodState;
-use crate::cgroups::{self, GroupNames, Hierarchies};
-use crate::events::PodEvent;
-use crate::journal::EndedByNode;
-use crate::limits;
-use crate::pod::VolumeObservation;
-use crate::pod::containers::may_run;
-use crate::pod::resources::{self, Amounts, MILLI_PER_UNIT, QosClass, container_requests, is_critical, priority};
-use crate::pod::spec::{all_containers, spec_of};
-use crate::pressure::images::{ImageBook, surplus_bytes};
-use crate::pressure::ranking::{self, ContainerUse, PodUse};
-use crate::pressure::reclaim::ReclaimWait;
-use crate::pressure::storage::{self, PodDisk};
-use crate::pressure::{Condition, PressurePolicy, PressureWatch, Shortage, Signal, Supplies, node_conditions};
-use crate::runtime::{ContainerInfo, DiskUse, Runtime, RuntimeError};
-use crate::session::event_recorder::EventRecorder;
-use crate::time::Now;
-use crate::usage::disk::{FileSystem, PodFiles, add_supplies, all_in_use};
-use crate::usage::measurer::Measurer;
-use crate::usage::{self, Measurement};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
+use trireme_node_base::cgroups::{GroupNames, Hierarchies};
+use trireme_node_base::events::PodEvent;
+use trireme_node_base::pod_spec::{all_containers, spec_of};
+use trireme_node_base::resources::{Amounts, MILLI_PER_UNIT, QosClass, container_requests, is_critical, priority};
+use trireme_node_base::time::Now;
+use trireme_node_base::{cgroups, limits, resources};
+use trireme_node_client::event_recorder::EventRecorder;
+use trireme_pod::VolumeObservation;
+use trireme_pod::journal::EndedByNode;
+use trireme_pod::pressure::images::{ImageBook, surplus_bytes};
+use trireme_pod::pressure::ranking::{ContainerUse, PodUse};
+use trireme_pod::pressure::reclaim::ReclaimWait;
+use trireme_pod::pressure::storage::PodDisk;
+use trireme_pod::pressure::{
+    Condition, PressurePolicy, PressureWatch, Shortage, Signal, Supplies, node_conditions, ranking, storage,
+};
+use trireme_runtime::disk_usage::{FileSystem, all_in_use};
+use trireme_runtime::{ContainerInfo, DiskUse, Runtime, RuntimeError, may_run};
+use trireme_stats::Measurement;
+use trireme_stats::disk::{PodFiles, add_supplies};
+use trireme_stats::measurer::Measurer;
 
 /// Resources that the node has left, and its pods' use of the disk.
 #[derive(Debug, Default)]
@@ -107,7 +109,7 @@ impl Driver {
         );
         let measurer = self.relief.measurer.clone();
         let all_pods = self.context.node.groups.all_pods().path();
-        self.tasks.spawn(async move {
+        self.tasks.spawn(trireme_task::boxed(async move {
             let measured = files.iter().filter(|files| files.is_limited || is_complete);
             let measured: Vec<PodFiles> = measured.cloned().collect();
             let survey = survey(
@@ -119,7 +121,7 @@ impl Driver {
             )
             .await;
             let _ = events.send(Event::Measured(survey)).await;
-        });
+        }));
     }
 
     /// Updates the metrics with the number of volumes.
@@ -299,7 +301,7 @@ impl Driver {
         let containers: Vec<ContainerInfo> = containers.collect();
         let (runtime, book) = (Arc::clone(&self.context.runtime), Arc::clone(&self.relief.images));
         let (recorder, events) = (self.context.events.clone(), self.own_events.clone());
-        self.tasks.spawn(async move {
+        self.tasks.spawn(trireme_task::boxed(async move {
             let removed = remove_images(runtime.as_ref(), &book, &containers, (wanted_bytes, &recorder)).await;
             if let Err(error) = removed {
                 tracing::warn!(error = error.one_line(), "cannot remove unused images");
@@ -307,7 +309,7 @@ impl Driver {
             if wanted_bytes > 0 {
                 let _ = events.send(Event::Collected).await;
             }
-        });
+        }));
     }
 }
 
@@ -342,7 +344,7 @@ async fn survey(
     }
     let measured = measurer.measure(jobs, limits::SURVEY_MEASUREMENT_TIMEOUT).await;
     // The supplies come last, because a shortage can end while the pods are measured.
-    let of_node = tokio::task::spawn_blocking(move || (all_in_use(&nodefs), supplies(nodefs, imagefs, &all_pods)));
+    let of_node = trireme_task::spawn_blocking(move || (all_in_use(&nodefs), supplies(nodefs, imagefs, &all_pods)));
     let Ok((whole_disk, supplies)) = of_node.await else {
         return Survey::default();
     };
@@ -364,10 +366,10 @@ async fn survey(
 ///
 /// The control group `all_pods` can run out before the machine does, so the smaller supply counts.
 fn supplies(nodefs: PathBuf, imagefs: Option<PathBuf>, all_pods: &Path) -> Supplies {
-    let mut supplies = usage::supplies_of_group(Path::new(cgroups::ROOT), all_pods);
+    let mut supplies = trireme_stats::supplies_of_group(Path::new(cgroups::ROOT), all_pods);
     for (signal, of_machine) in [
-        (Signal::MemoryAvailable, usage::memory()),
-        (Signal::PidAvailable, usage::processes()),
+        (Signal::MemoryAvailable, trireme_stats::memory()),
+        (Signal::PidAvailable, trireme_stats::processes()),
     ] {
         let both = of_machine.into_iter().chain(supplies.remove(&signal));
         supplies.extend(
@@ -465,8 +467,8 @@ fn pod_use(
         priority: priority(pod),
         is_critical: is_critical(pod),
         used: match signal {
-            Signal::MemoryAvailable => or_sum(usage::memory_of_group(root, &group)),
-            Signal::PidAvailable => or_sum(usage::threads_of_group(root, &group)),
+            Signal::MemoryAvailable => or_sum(trireme_stats::memory_of_group(root, &group)),
+            Signal::PidAvailable => or_sum(trireme_stats::threads_of_group(root, &group)),
             Signal::NodefsAvailable | Signal::ImagefsAvailable => signed(on_disk.bytes),
             Signal::NodefsInodesFree | Signal::ImagefsInodesFree => signed(on_disk.inodes),
         },

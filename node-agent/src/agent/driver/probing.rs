@@ -1,13 +1,13 @@
 //! Runs the probes that are due, and applies their results.
 
 use super::{Driver, Event};
-use crate::events::PodEvent;
-use crate::pod::probe::{ProbeKind, probe_of};
-use crate::pod::spec::{all_containers, spec_of};
 use crate::prober::{self, Pass, Problem};
-use crate::time::Now;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use trireme_node_base::events::PodEvent;
+use trireme_node_base::pod_spec::{all_containers, spec_of};
+use trireme_node_base::time::Now;
+use trireme_pod::probe::{ProbeKind, probe_of};
 
 impl Driver {
     pub(super) fn on_probed(
@@ -72,7 +72,7 @@ impl Driver {
                     let (runtime, events) = (Arc::clone(&self.context.runtime), self.own_events.clone());
                     let (permits, uid) = (self.context.permits.clone(), uid.clone());
                     let (container, id, queue) = (Arc::clone(&container), id.clone(), state.probe_queue.clone());
-                    self.tasks.spawn(async move {
+                    self.tasks.spawn(trireme_task::boxed(async move {
                         let _permit = permits.for_probe(&queue).await;
                         let outcome = match probe_of(&container, kind) {
                             Some(probe) => prober::run(runtime.as_ref(), &container, &id, address, probe).await,
@@ -86,7 +86,7 @@ impl Driver {
                             outcome,
                         };
                         let _ = events.send(event).await;
-                    });
+                    }));
                 }
             }
         }

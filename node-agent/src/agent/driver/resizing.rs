@@ -2,12 +2,11 @@
 
 use super::Driver;
 use super::deciding::Round;
-use crate::admission;
-use crate::pod::resize;
-use crate::pod::resources::{QosClass, priority};
-use crate::pod::spec::spec_of;
-use crate::time::Now;
 use std::cmp::Reverse;
+use trireme_node_base::pod_spec::spec_of;
+use trireme_node_base::resources::{QosClass, priority};
+use trireme_node_base::time::Now;
+use trireme_pod::{admission, resize};
 use trireme_proto::api::core::v1::Pod;
 
 impl Driver {

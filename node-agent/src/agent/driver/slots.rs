@@ -1,8 +1,8 @@
 //! Shares the streams that a node can have open among namespaces.
 
-use crate::limits::STREAMS_PER_FREE_SLOT;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use trireme_node_base::limits::STREAMS_PER_FREE_SLOT;
 
 /// Counts the open streams of each namespace. A namespace always leaves a part of the free slots to others.
 pub(super) struct StreamSlots {

@@ -2,12 +2,12 @@
 
 use super::{Driver, Event};
 use crate::agent::pods::PodState;
-use crate::limits;
-use crate::session::connection::Cluster;
 use crate::static_pods::{self, Manifests, MirrorChange, StaticPods, Versions};
-use crate::time::wall_now;
 use std::collections::BTreeSet;
 use tokio::sync::mpsc;
+use trireme_node_base::limits;
+use trireme_node_base::time::wall_now;
+use trireme_node_client::connection::Cluster;
 use trireme_proto::api::core::v1::Pod;
 
 /// State of the node's static pods.
@@ -34,7 +34,12 @@ impl Driver {
                 running.for_each(|state| state.is_assigned = !state.is_retiring);
             }
         }
-        self.tasks.spawn(follow(source, node, known, self.own_events.clone()));
+        self.tasks.spawn(trireme_task::boxed(follow(
+            source,
+            node,
+            known,
+            self.own_events.clone(),
+        )));
     }
 
     /// Replaces the static pods.
@@ -122,7 +127,7 @@ impl Driver {
             let name = change.name();
             if self.static_pods.changing.insert(name.clone()) {
                 let task = apply(self.cluster.clone(), change, name, self.own_events.clone());
-                self.tasks.spawn(task);
+                self.tasks.spawn(trireme_task::boxed(task));
             }
         }
     }
@@ -154,7 +159,7 @@ async fn follow(source: StaticPods, node: String, mut known: Versions, events: m
     loop {
         tokio::time::sleep(limits::MANIFEST_CHECK_PERIOD).await;
         let (task, node, before) = (source.clone(), node.clone(), known.clone());
-        let looked = tokio::task::spawn_blocking(move || {
+        let looked = trireme_task::spawn_blocking(move || {
             let versions = static_pods::versions(&task.path)
                 .ok()
                 .filter(|versions| *versions != before)?;
@@ -176,7 +181,7 @@ async fn apply(cluster: Cluster, change: MirrorChange, name: (String, String), e
     if let Err(error) = changed {
         tracing::warn!(
             pod = name.1,
-            error = crate::error_chain(&error),
+            error = trireme_node_base::message::error_chain(&error),
             "cannot change a mirror pod"
         );
     }

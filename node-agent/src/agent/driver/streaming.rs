@@ -2,12 +2,13 @@
 
 use super::Driver;
 use crate::agent::pods::PodState;
-use crate::pod::spec::spec_of;
-use crate::runtime::{ContainerState, SandboxState, StreamTo};
 use crate::session::{self, ImageService, StreamJob, StreamSource};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use trireme_proto::v1::{StreamRequest, stream_target::Action};
+use trireme_node_base::pod_spec::spec_of;
+use trireme_proto::v1::StreamRequest;
+use trireme_proto::v1::stream_target::Action;
+use trireme_runtime::{ContainerState, SandboxState, StreamTo};
 
 impl Driver {
     /// Opens a stream for the server that requested it.
@@ -40,10 +41,10 @@ impl Driver {
             },
         };
         let (cluster, runtime) = (self.cluster.clone(), Arc::clone(&self.context.runtime));
-        self.tasks.spawn(async move {
+        self.tasks.spawn(trireme_task::boxed(async move {
             let _slot = slot;
             session::serve_stream(cluster, runtime, job).await;
-        });
+        }));
     }
 
     fn image_service(&self) -> ImageService {
@@ -125,10 +126,11 @@ fn target_of(state: &PodState, action: Option<Action>) -> Result<StreamTo, Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::{ContainerInfo, PodIdentity, SandboxInfo};
-    use crate::time::Moment;
+    use trireme_node_base::pod_spec::PodIdentity;
+    use trireme_node_base::time::Moment;
     use trireme_proto::api::core::v1::{Pod, PodSpec, PodStatus};
     use trireme_proto::v1::{AttachAction, PortAction};
+    use trireme_runtime::{ContainerInfo, SandboxInfo};
 
     fn container(id: &str, state: ContainerState) -> ContainerInfo {
         ContainerInfo {

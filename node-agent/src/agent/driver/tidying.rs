@@ -1,9 +1,9 @@
 //! Removes what pods have left that neither the cluster nor the runtime knows any more.
 
 use super::Driver;
-use crate::limits;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
+use trireme_node_base::limits;
 
 impl Driver {
     /// Removes control groups and mounted volumes of unknown pods. They are left if the agent's journal was lost.
@@ -21,7 +21,8 @@ impl Driver {
         };
         let unknown = groups.unknown(&known);
         if !unknown.is_empty() {
-            self.tasks.spawn(async move { groups.remove_unknown(unknown).await });
+            self.tasks
+                .spawn(trireme_task::boxed(async move { groups.remove_unknown(unknown).await }));
         }
     }
 }

@@ -3,20 +3,19 @@
 
 use super::Driver;
 use crate::agent::pods::PodState;
-use crate::limits;
-use crate::paths::{Layout, blocking};
-use crate::pod::containers::may_run;
-use crate::pod::spec::spec_of;
-use crate::pod::{References, VolumeObservation};
-use crate::runtime::{ContainerState, SandboxState};
-use crate::session::connection::Cluster;
 use crate::session::reporter::retry_delay;
-use crate::time::Tick;
-use crate::volume::persistent;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use trireme_node_base::limits;
+use trireme_node_base::paths::{Layout, blocking};
+use trireme_node_base::pod_spec::spec_of;
+use trireme_node_base::time::Tick;
+use trireme_node_client::connection::Cluster;
+use trireme_pod::{References, VolumeObservation};
 use trireme_proto::api::core::v1::PersistentVolume;
 use trireme_proto::v1;
+use trireme_runtime::{ContainerState, SandboxState, may_run};
+use trireme_volume::persistent;
 
 const ONE_POD: &str = "ReadWriteOncePod";
 const ONE_NODE: &str = "ReadWriteOnce";
@@ -55,7 +54,9 @@ impl Driver {
                 continue;
             }
             let (layout, cluster) = (self.context.layout.clone(), self.cluster.clone());
-            let removal = self.tasks.spawn(remove(layout, cluster, Arc::clone(volume)));
+            let removal = self
+                .tasks
+                .spawn(trireme_task::boxed(remove(layout, cluster, Arc::clone(volume))));
             self.volume_removals.insert(name.clone(), removal);
         }
     }
@@ -73,7 +74,7 @@ pub(super) fn taken_claim<'a>(
     }
     let namespace = &state.identity.namespace;
     let with_volume =
-        |claim: String| persistent::bound_volume(references, namespace, &claim).map(|volume| (claim, volume));
+        |claim: String| trireme_pod::volumes::bound_volume(references, namespace, &claim).map(|volume| (claim, volume));
     let wanted: BTreeMap<String, &PersistentVolume> = claims_of(state).filter_map(with_volume).collect();
     let has_exclusive = wanted.values().any(|volume| has_mode(volume, ONE_POD));
     pods.filter(|other| has_exclusive || !other.is_assigned)
@@ -122,7 +123,7 @@ fn holds_claims_against(holder: &PodState, waiter: &PodState) -> bool {
 
 fn claims_of(state: &PodState) -> impl Iterator<Item = String> {
     let volumes = state.pod.iter().flat_map(|pod| &spec_of(pod).volumes);
-    volumes.filter_map(|volume| persistent::claim_name(&state.identity.name, volume))
+    volumes.filter_map(|volume| trireme_pod::volumes::claim_name(&state.identity.name, volume))
 }
 
 fn has_mode(volume: &PersistentVolume, wanted: &str) -> bool {
@@ -171,7 +172,10 @@ async fn remove(layout: Layout, cluster: Cluster, volume: Arc<PersistentVolume>)
     };
     failures = 0;
     while let Err(error) = cluster.report(request.clone()).await {
-        tracing::info!(error = crate::error_chain(&error), "cannot report a removed volume");
+        tracing::info!(
+            error = trireme_node_base::message::error_chain(&error),
+            "cannot report a removed volume"
+        );
         tokio::time::sleep(retry_delay(failures)).await;
         failures += 1;
     }
@@ -180,15 +184,15 @@ async fn remove(layout: Layout, cluster: Cluster, volume: Arc<PersistentVolume>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::{Finish, Termination};
-    use crate::runtime::fake::FakeRuntime;
-    use crate::runtime::{ContainerConfig, Runtime as _, SandboxConfig};
     use serde_json::json;
+    use trireme_pod::journal::{Finish, Termination};
     use trireme_proto::json::decode_value;
+    use trireme_runtime::fake::FakeRuntime;
+    use trireme_runtime::{ContainerConfig, Runtime as _, SandboxConfig};
 
     fn pod(uid: &str, claim: &str) -> PodState {
         let object = json!({"spec": {"volumes": [{"persistentVolumeClaim": {"claimName": claim}}]}});
-        let mut state = PodState::new(crate::runtime::PodIdentity::default());
+        let mut state = PodState::new(trireme_node_base::pod_spec::PodIdentity::default());
         uid.clone_into(&mut state.identity.uid);
         state.pod = Some(Arc::new(decode_value(&object).unwrap().value));
         state.is_assigned = true;

@@ -6,23 +6,25 @@
 mod node;
 mod pod;
 
-use self::node::HollowNode;
-use super::AgentError;
-use crate::config::{AgentConfig, RuntimeChoice};
-use crate::limits::JOINS_IN_PARALLEL_MAX;
-use crate::node::{self as node_object, Capacity};
-use crate::runtime::{RuntimeFeatures, RuntimeVersion};
-use crate::session::connection::{Cluster, join_cluster};
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+
+use sha2::{Digest as _, Sha256};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use trireme_node_base::limits::JOINS_IN_PARALLEL_MAX;
+use trireme_node_client::connection::{Cluster, join_cluster};
 use trireme_proto::api::core::v1::Node;
 use trireme_proto::api::meta::v1::Quantity;
+use trireme_runtime::{RuntimeFeatures, RuntimeVersion};
+
+use self::node::HollowNode;
+use super::AgentError;
+use crate::config::{AgentConfig, RuntimeChoice};
+use crate::node::{self as node_object, Capacity};
 
 /// Name of the runtime in node objects and container ids.
 const RUNTIME: &str = "hollow";
@@ -64,7 +66,9 @@ pub async fn run_hollow(
     let mut nodes = JoinSet::new();
     for number in 0..group.config.nodes {
         let (group, joins, in_session) = (Arc::clone(&group), Arc::clone(&joins), in_session.clone());
-        nodes.spawn(async move { group.run_node(number, &joins, &in_session).await });
+        nodes.spawn(trireme_task::boxed(async move {
+            group.run_node(number, &joins, &in_session).await
+        }));
     }
     tokio::select! {
         () = shutdown.cancelled() => Ok(()),
@@ -173,7 +177,7 @@ mod tests {
             name_prefix: "hollow".to_owned(),
             servers: Vec::new(),
             token: "secret".to_owned(),
-            capacity: BTreeMap::from([("cpu".to_owned(), crate::convert::count(4))]),
+            capacity: BTreeMap::from([("cpu".to_owned(), trireme_node_base::convert::count(4))]),
             labels: BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]),
             zones: 2,
         });

@@ -4,24 +4,24 @@ use super::RUNTIME;
 use super::pod::HollowPod;
 use crate::agent::driver::identity_of;
 use crate::agent::world::World;
-use crate::cgroups::GroupNames;
-use crate::logs::LogOptions;
-use crate::paths::Layout;
-use crate::pod::NodeFacts;
-use crate::pod::resources::{MILLI_PER_UNIT, amounts};
-use crate::runtime::RuntimeFeatures;
-use crate::runtime::fake::FakeRuntime;
-use crate::session::connection::Cluster;
 use crate::session::reporter::Reporter;
 use crate::session::{self, Health, LogJob, NodeReports, RunningContainers, SessionEvent, StreamJob};
-use crate::time::{Now, Tick};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
+use trireme_node_base::cgroups::GroupNames;
+use trireme_node_base::logs::LogOptions;
+use trireme_node_base::paths::Layout;
+use trireme_node_base::resources::{MILLI_PER_UNIT, amounts};
+use trireme_node_base::time::{Now, Tick};
+use trireme_node_client::connection::Cluster;
+use trireme_pod::NodeFacts;
 use trireme_proto::api::core::v1::Node;
 use trireme_proto::v1;
+use trireme_runtime::RuntimeFeatures;
+use trireme_runtime::fake::FakeRuntime;
 
 /// Capacity of the event queue.
 const EVENT_QUEUE: usize = 16;
@@ -127,7 +127,7 @@ impl HollowNode {
                     follow: None,
                     running: watch::channel(RunningContainers::default()).1,
                 };
-                tokio::spawn(session::send_logs(self.cluster.clone(), job));
+                trireme_task::spawn(session::send_logs(self.cluster.clone(), job));
             }
             SessionEvent::OpenStream { server, request } => {
                 let job = StreamJob {
@@ -136,7 +136,7 @@ impl HollowNode {
                     target: Err(NO_CONTAINERS.to_owned()),
                 };
                 let runtime = Arc::new(FakeRuntime::default());
-                tokio::spawn(session::serve_stream(self.cluster.clone(), runtime, job));
+                trireme_task::spawn(session::serve_stream(self.cluster.clone(), runtime, job));
             }
             // The assignments decide whether the pod is still wanted.
             SessionEvent::NodeDeleted | SessionEvent::Gone { .. } => {}
@@ -190,9 +190,12 @@ impl HollowNode {
             ..v1::ReportStatusRequest::default()
         };
         let cluster = self.cluster.clone();
-        tokio::spawn(async move {
+        trireme_task::spawn(async move {
             if let Err(error) = cluster.report(request).await {
-                tracing::info!(error = crate::error_chain(&error), "cannot report removed volumes");
+                tracing::info!(
+                    error = trireme_node_base::message::error_chain(&error),
+                    "cannot report removed volumes"
+                );
             }
         });
     }

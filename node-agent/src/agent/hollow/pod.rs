@@ -3,16 +3,17 @@
 //! A container with the arguments `exit N` ends at once with code N. All others run until they are stopped.
 
 use crate::agent::pods::readiness;
-use crate::pod::machine::{self, grace_seconds};
-use crate::pod::probe::Verdict;
-use crate::pod::{
-    Goal, ImageObservation, Input, NodeFacts, Observed, Operation, References, VolumeObservation, resize,
-};
-use crate::runtime::fake::{KILLED_EXIT_CODE, end, requested_exit};
-use crate::runtime::{ContainerConfig, ContainerInfo, ContainerState, PodIdentity, SandboxInfo, SandboxState};
-use crate::time::{Moment, Now, Tick};
 use std::net::IpAddr;
+use trireme_node_base::pod_spec::PodIdentity;
+use trireme_node_base::time::{Moment, Now, Tick};
+use trireme_pod::machine::grace_seconds;
+use trireme_pod::probe::Verdict;
+use trireme_pod::{
+    Goal, ImageObservation, Input, NodeFacts, Observed, Operation, References, VolumeObservation, machine, resize,
+};
 use trireme_proto::api::core::v1::{Pod, PodStatus};
+use trireme_runtime::fake::{KILLED_EXIT_CODE, end, requested_exit};
+use trireme_runtime::{ContainerConfig, ContainerInfo, ContainerState, SandboxInfo, SandboxState};
 
 pub(super) struct HollowPod {
     pub(super) identity: PodIdentity,
@@ -179,13 +180,13 @@ impl HollowPod {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cgroups::GroupNames;
-    use crate::paths::Layout;
-    use crate::pod::resources::Amounts;
-    use crate::runtime::RuntimeFeatures;
     use std::collections::BTreeMap;
+    use trireme_node_base::cgroups::GroupNames;
+    use trireme_node_base::paths::Layout;
+    use trireme_node_base::resources::Amounts;
     use trireme_proto::api::core::v1::{Container, PodSpec};
     use trireme_proto::api::meta::v1::{ObjectMeta, Time};
+    use trireme_runtime::RuntimeFeatures;
 
     fn pod(restart_policy: &str, arguments: &[&str]) -> Pod {
         let container = |name: &str| Container {

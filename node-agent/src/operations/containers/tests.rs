@@ -1,24 +1,25 @@
 //! Tests of hooks and events with the in-memory runtime.
 
 use super::*;
-use crate::journal::JournalStore;
-use crate::network::state::SharedNetwork;
 use crate::operations::{Permits, SaveTurn};
-use crate::paths::Layout;
-use crate::pod::{NodeFacts, Operation, PullPolicy};
-use crate::runtime::fake::FakeRuntime;
-use crate::runtime::{ContainerState, Mount, PodIdentity, Propagation, Runtime as _, Security};
-use crate::session::event_recorder::EventRecorder;
-use crate::usage::operations::OperationCounts;
-use crate::volume::tokens::Tokens;
 use prost::Message as _;
 use std::path::{Path, PathBuf};
+use trireme_network::state::SharedNetwork;
+use trireme_node_base::metrics::OperationCounts;
+use trireme_node_base::paths::Layout;
+use trireme_node_base::pod_spec::PodIdentity;
+use trireme_node_client::event_recorder::EventRecorder;
+use trireme_pod::journal::JournalStore;
+use trireme_pod::{NodeFacts, Operation, PullPolicy};
 use trireme_proto::api::core::v1::{
     EnvVar, EnvVarSource, ExecAction, FileKeySelector, Lifecycle, LocalObjectReference, Pod, PodSpec, Secret,
     SleepAction, VolumeMount,
 };
 use trireme_proto::v1::network_entry::Value;
 use trireme_proto::v1::{NetworkEntry, NetworkMessage, NetworkService, NetworkServicePort};
+use trireme_runtime::fake::FakeRuntime;
+use trireme_runtime::{ContainerState, Mount, Propagation, Runtime as _, Security};
+use trireme_volume::tokens::Tokens;
 
 struct Bench {
     runtime: Arc<FakeRuntime>,
@@ -54,15 +55,15 @@ fn bench(post_start: Option<LifecycleHandler>, pre_stop: Option<LifecycleHandler
         memory_bytes: 1,
         runtime_name: "fake".to_owned(),
         layout: layout.clone(),
-        allocatable: crate::pod::resources::Amounts::new(),
-        groups: crate::cgroups::GroupNames::default(),
+        allocatable: trireme_node_base::resources::Amounts::new(),
+        groups: trireme_node_base::cgroups::GroupNames::default(),
         labels: BTreeMap::new(),
-        features: crate::runtime::RuntimeFeatures::default(),
+        features: trireme_runtime::RuntimeFeatures::default(),
         user_ids: 0..0,
         unsafe_sysctls: Vec::new(),
         seccomp_default: false,
     };
-    let plugins = crate::plugins::Plugins::open(&layout);
+    let plugins = trireme_volume::plugins::Plugins::open(&layout);
     let runtime = Arc::new(FakeRuntime::with_images(&["shop/web:1"]));
     let network = SharedNetwork::default();
     network.receive(NetworkMessage {
@@ -80,10 +81,10 @@ fn bench(post_start: Option<LifecycleHandler>, pre_stop: Option<LifecycleHandler
             permits: Permits::default(),
             groups: None,
             pulls: crate::operations::Pulls::default(),
-            sub_paths: volume::sub_path::SubPathWatch::default(),
+            sub_paths: trireme_volume::sub_path::SubPathWatch::default(),
             network,
-            local_pods: crate::network::local::SharedLocalPods::default(),
-            policies: crate::network::pod_filter::PolicyBarrier::default(),
+            local_pods: trireme_network::local::SharedLocalPods::default(),
+            policies: trireme_network::pod_filter::PolicyBarrier::default(),
             tokens: Tokens::new(None),
             plugins,
             counts: OperationCounts::default(),
@@ -95,7 +96,7 @@ fn bench(post_start: Option<LifecycleHandler>, pre_stop: Option<LifecycleHandler
             turn: SaveTurn::default(),
             operation: None,
             pod: Some(Arc::new(pod)),
-            outdated: crate::pod::resize::Grants::new(),
+            outdated: trireme_pod::resize::Grants::new(),
             references: tokio::sync::watch::channel(Arc::default()).1,
             pod_addresses: Vec::new(),
             targets: Targets::new(),
@@ -270,7 +271,7 @@ async fn a_start_checks_the_local_volumes_that_it_mounts() {
     let pod: Pod = trireme_proto::json::decode(pod).unwrap().value;
     let bound = serde_json::json!({"spec": {"claimRef": {"name": "data"}, "local": {"path": disk}}});
     let bound = trireme_proto::json::decode_value(&bound).unwrap().value;
-    let mut references = crate::pod::References::default();
+    let mut references = trireme_pod::References::default();
     references.volumes.insert("disk".to_owned(), bound);
     bench.order.references = tokio::sync::watch::channel(Arc::new(references)).1;
     bench.order.identity.uid = "u1".to_owned();
@@ -517,12 +518,14 @@ async fn slow_pulls_and_hooks_hold_up_no_other_start() {
     let mut slow = tokio::task::JoinSet::new();
     for tag in 0..limits::PULLS_IN_PARALLEL_MAX.max(limits::OPERATIONS_IN_PARALLEL_MAX) {
         let bench = Arc::clone(&bench);
-        slow.spawn(async move { bench.operate(pull(&format!("shop/slow:{tag}")), Targets::new()).await });
+        slow.spawn(trireme_task::boxed(async move {
+            bench.operate(pull(&format!("shop/slow:{tag}")), Targets::new()).await
+        }));
     }
     let count = limits::OPERATIONS_IN_PARALLEL_MAX + 1;
     for _ in 0..count {
         let bench = Arc::clone(&bench);
-        slow.spawn(async move { bench.start().await });
+        slow.spawn(trireme_task::boxed(async move { bench.start().await }));
     }
     let started = tokio::time::timeout(Duration::from_secs(60), all_run(&bench, count));
     started.await.unwrap();
@@ -535,7 +538,9 @@ async fn slow_pulls_hold_up_other_pulls_for_a_moment_only() {
     let mut slow = tokio::task::JoinSet::new();
     for tag in 0..limits::PULLS_IN_PARALLEL_MAX {
         let bench = Arc::clone(&bench);
-        slow.spawn(async move { bench.operate(pull(&format!("shop/slow:{tag}")), Targets::new()).await });
+        slow.spawn(trireme_task::boxed(async move {
+            bench.operate(pull(&format!("shop/slow:{tag}")), Targets::new()).await
+        }));
     }
     while bench.runtime.pulled_as().len() < limits::PULLS_IN_PARALLEL_MAX {
         tokio::task::yield_now().await;
@@ -602,7 +607,7 @@ async fn an_image_is_pulled_as_the_users_of_the_pull_secrets() {
         data: [(".dockerconfigjson".to_owned(), config.to_vec().into())].into(),
         ..Secret::default()
     };
-    let mut references = crate::pod::References::default();
+    let mut references = trireme_pod::References::default();
     references
         .secrets
         .insert((String::new(), "ours".to_owned()), Arc::new(secret));

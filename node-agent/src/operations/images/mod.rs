@@ -2,20 +2,22 @@
 
 mod pulls;
 
+use std::convert::Infallible;
+
 pub(crate) use pulls::Pulls;
+use tokio::time::Instant;
+use trireme_image::credentials::{Keyring, RegistryCredentials};
+use trireme_image::pull_records::{PullRecords, Tags};
+use trireme_node_base::events::PodEvent;
+use trireme_node_base::limits;
+use trireme_node_base::pod_spec::spec_of;
+use trireme_pod::spec::image_volumes;
+use trireme_pod::{PullPolicy, References};
+use trireme_proto::api::core::v1::LocalObjectReference;
+use trireme_runtime::Runtime;
+use trireme_volume::image::ImageVolume;
 
 use super::{OperationContext, Order, OrderFailure, failure, of_runtime};
-use crate::events::PodEvent;
-use crate::image::credentials::{Keyring, RegistryCredentials};
-use crate::image::pull_records::{PullRecords, Tags};
-use crate::limits;
-use crate::pod::spec::{image_volumes, spec_of};
-use crate::pod::{PullPolicy, References};
-use crate::runtime::Runtime;
-use crate::volume::image::ImageVolume;
-use std::convert::Infallible;
-use tokio::time::Instant;
-use trireme_proto::api::core::v1::LocalObjectReference;
 
 impl OperationContext {
     /// Pulls an image if needed, and creates events about it.
@@ -41,7 +43,7 @@ impl OperationContext {
     }
 
     async fn fetch_image(&self, order: &Order, image: &str, policy: PullPolicy) -> Result<(), OrderFailure> {
-        if let Err(error) = crate::image::normalise(image) {
+        if let Err(error) = trireme_image::normalise(image) {
             let message = format!("Failed to apply default image tag {image:?}: {error}");
             return Err(failure("InvalidImageName", message));
         }
@@ -257,7 +259,7 @@ pub(crate) async fn import_images(runtime: &dyn Runtime, records: &PullRecords, 
 /// Returns `None` if the archive cannot be read.
 async fn tags_of(archive: &std::path::Path) -> Option<Tags> {
     let path = archive.to_owned();
-    let read = tokio::task::spawn_blocking(move || crate::image::Archive::open(&path)?.images()).await;
+    let read = trireme_task::spawn_blocking(move || trireme_image::Archive::open(&path)?.images()).await;
     let mut tags = Tags::new();
     for image in read.ok()?.ok()? {
         for name in &image.names {
@@ -280,9 +282,10 @@ async fn is_imported(runtime: &dyn Runtime, tags: &Tags, earlier: &Tags) -> bool
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::runtime::fake::FakeRuntime;
     use trireme_proto::api::core::v1::Secret;
+    use trireme_runtime::fake::FakeRuntime;
+
+    use super::*;
 
     #[tokio::test]
     async fn an_unchanged_archive_takes_no_name_back() {

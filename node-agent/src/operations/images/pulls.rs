@@ -1,14 +1,14 @@
 //! Pulls images, each once for all pods of a namespace that wait for it with the same credentials.
 
-use crate::image::RegistryCredentials;
-use crate::image::provider::CredentialProviders;
-use crate::image::pull_records::{PullRecords, Tried};
 use crate::operations::{OrderFailure, Permits, failure};
-use crate::runtime::{ImageInfo, Runtime, RuntimeError};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared, WeakShared};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use trireme_image::provider::CredentialProviders;
+use trireme_image::pull_records::{PullRecords, Tried};
+use trireme_image::{ImageInfo, RegistryCredentials};
+use trireme_runtime::{Runtime, RuntimeError};
 
 /// Beginning of a runtime's message if it cannot reach the registry, as the CRI defines it.
 const REGISTRY_UNAVAILABLE: &str = "RegistryUnavailable";
@@ -176,7 +176,7 @@ fn reason_of(image: &str, error: &RuntimeError) -> OrderFailure {
         return failure(SIGNATURE_INVALID, text);
     }
     if message.contains(NO_PLATFORM) {
-        let own = crate::image::oci_architecture();
+        let own = trireme_image::oci_architecture();
         let text = format!("{message}; the image does not exist for this node's processor, linux/{own}");
         return failure("ErrImagePull", text);
     }
@@ -186,7 +186,7 @@ fn reason_of(image: &str, error: &RuntimeError) -> OrderFailure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::fake::FakeRuntime;
+    use trireme_runtime::fake::FakeRuntime;
 
     #[test]
     fn reasons_are_kubernetes_own() {

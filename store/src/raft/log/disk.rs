@@ -11,9 +11,10 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use trireme_kv::limits;
 use trireme_proto::files;
 
-use crate::{limits, lock_in_time};
+use crate::lock_in_time;
 
 /// Flat directory of files.
 pub(crate) trait Disk: Debug + Send + Sync + 'static {

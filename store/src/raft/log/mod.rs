@@ -11,16 +11,10 @@
 
 mod disk;
 mod frame;
-#[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
 mod read_only;
 mod recovery;
 mod segments;
-#[cfg(any(test, feature = "sim", feature = "fuzz"))]
-#[cfg_attr(
-    not(any(test, feature = "sim")),
-    allow(dead_code, reason = "the fuzz targets lose no power")
-)]
 mod sim_disk;
 mod tail;
 #[cfg(test)]
@@ -38,21 +32,20 @@ use bytes::Bytes;
 use futures::Stream;
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use trireme_engine::faults::{Failpoint, Faults};
+use trireme_engine::{blocking, faults};
+use trireme_kv::limits;
 
 use self::disk::{Disk, FileDisk};
 pub(crate) use self::read_only::ReadOnlyDisk;
 use self::recovery::{RecoverError, Recovered, recover};
 use self::segments::{Run, Segments};
-#[cfg(feature = "sim")]
 pub(crate) use self::sim_disk::{SimDisk, Unsynced};
 use self::tail::{Tail, WriteSequence};
 pub(crate) use self::writer::LogCounters;
 use self::writer::{CommitPosition, LogWrite, Queue};
 use super::record;
 use super::types::{LogEntry, LogId, TypeConfig, Vote, log_id};
-use crate::blocking;
-use crate::faults::{self, Failpoint, Faults};
-use crate::limits;
 
 /// Name of the prepared next segment.
 const SPARE_NAME: &str = "spare";
@@ -141,7 +134,6 @@ pub(crate) struct LogStore {
 /// Writer of the log.
 enum Writing {
     Thread(std::thread::JoinHandle<()>),
-    #[cfg(feature = "sim")]
     Task(tokio::task::JoinHandle<()>),
 }
 
@@ -181,7 +173,6 @@ impl LogStore {
 
     /// Opens the log on a simulated disk. `sync_time` returns the duration of each sync. A task of the current runtime
     /// writes the log.
-    #[cfg(feature = "sim")]
     pub(crate) fn open_simulated(
         disk: Arc<SimDisk>,
         tail_bytes: usize,
@@ -286,8 +277,7 @@ impl LogStore {
     pub(crate) async fn end(&self) {
         let ended = match self.stop_writing() {
             None => return,
-            Some(Writing::Thread(thread)) => tokio::task::spawn_blocking(move || thread.join().is_ok()).await,
-            #[cfg(feature = "sim")]
+            Some(Writing::Thread(thread)) => trireme_task::spawn_blocking(move || thread.join().is_ok()).await,
             Some(Writing::Task(task)) => task.await.map(|()| true),
         };
         if !matches!(ended, Ok(true)) {
@@ -576,4 +566,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         view.last = view.last.max(Some(upto));
         view.enqueue(LogWrite::Purge(upto))
     }
+}
+
+/// Total cost of the log since the store was opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct LogUsage {
+    /// Number of disk syncs.
+    pub syncs: u64,
+    /// Number of appended entries.
+    pub entries: u64,
+    /// Bytes of appended entries.
+    pub bytes: u64,
 }

@@ -6,10 +6,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use trireme_kv::limits;
+
 use super::super::types::{LogId, Vote};
 use super::disk::{Disk, DiskFile, LOCK_NAME, file_names};
 use super::{LogOpenError, LogStore};
-use crate::limits;
 
 /// Directory of a log that discards writes. Recovery writes when it repairs a torn end, and the writer when it marks
 /// the last batch.

@@ -12,6 +12,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use trireme_kv::limits;
 
 use super::super::record;
 use super::super::types::LogId;
@@ -20,7 +21,6 @@ use super::frame::{self, Checkpoint, Content};
 use super::segments::{Location, Segments};
 use super::tail::Tail;
 use super::{SPARE_NAME, next_index, segment_name, segment_number};
-use crate::limits;
 
 /// Error of the recovery.
 #[derive(Debug)]

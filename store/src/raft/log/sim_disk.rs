@@ -52,7 +52,6 @@ struct Content {
 }
 
 /// Fate of unsynced writes when the process ends.
-#[cfg(feature = "sim")]
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Unsynced {
     /// They are kept, because the system wrote them out.
@@ -90,7 +89,6 @@ impl SimDisk {
     }
 
     /// Returns a disk with the data that survives the end of the process.
-    #[cfg(feature = "sim")]
     pub(crate) fn after(&self, unsynced: Unsynced) -> Arc<Self> {
         let left = Self::with_files_of(self.file_bytes);
         for (name, file) in lock(&self.shared.files).iter() {
@@ -126,7 +124,7 @@ impl SimDisk {
 
     /// Creates or replaces a file, filled up to the length of a segment.
     pub(crate) fn put(&self, name: &str, mut bytes: Vec<u8>) {
-        let len = usize::try_from(crate::limits::LOG_SEGMENT_BYTES).expect("it fits");
+        let len = usize::try_from(trireme_kv::limits::LOG_SEGMENT_BYTES).expect("it fits");
         bytes.resize(bytes.len().max(len.min(self.file_bytes)), 0);
         let file = self.file(bytes);
         lock(&self.shared.files).insert(name.to_owned(), file);

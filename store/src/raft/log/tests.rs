@@ -130,7 +130,7 @@ fn openraft_oneshot(
 ) -> openraft::alias::OneshotSenderOf<TypeConfig, Result<(), io::Error>> {
     use openraft::type_config::TypeConfigExt;
     let (bridge, receiver) = TypeConfig::oneshot();
-    tokio::spawn(async move {
+    trireme_task::spawn(async move {
         if let Ok(result) = receiver.await {
             let _ = sender.send(result);
         }

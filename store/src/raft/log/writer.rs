@@ -18,6 +18,10 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use openraft::storage::IOFlushed;
 use tokio::time::Instant;
+use trireme_engine::faults;
+use trireme_engine::faults::Failpoint;
+use trireme_kv::limits;
+use trireme_kv::metrics::Histogram;
 
 use super::super::types::{LogId, TypeConfig, Vote};
 use super::disk::{Disk, DiskFile};
@@ -26,10 +30,7 @@ use super::recovery::End;
 use super::segments::{Location, Segments};
 use super::tail::WriteSequence;
 use super::{SPARE_NAME, segment_name};
-use crate::faults::{self, Failpoint};
-use crate::limits;
-use crate::metrics::Histogram;
-use crate::store::LogUsage;
+use crate::raft::log::LogUsage;
 
 /// Notified when a write is durable.
 pub(super) type Done = tokio::sync::oneshot::Sender<()>;
@@ -102,7 +103,6 @@ pub(super) enum Queue {
     /// Queue of the thread.
     Thread(Sender<(WriteSequence, LogWrite)>),
     /// Queue of the task in a simulation.
-    #[cfg(feature = "sim")]
     Task(tokio::sync::mpsc::UnboundedSender<(WriteSequence, LogWrite)>),
 }
 
@@ -111,7 +111,6 @@ impl Queue {
     pub(super) fn send(&self, sequence: WriteSequence, write: LogWrite) -> io::Result<()> {
         let queued = match self {
             Self::Thread(sender) => sender.send((sequence, write)).is_ok(),
-            #[cfg(feature = "sim")]
             Self::Task(sender) => sender.send((sequence, write)).is_ok(),
         };
         if queued {
@@ -172,7 +171,6 @@ pub(super) fn start(
 }
 
 /// Starts the task that replaces the thread in a simulation. `sync_time` returns the duration of the next sync.
-#[cfg(feature = "sim")]
 pub(super) fn start_task(
     start: Start,
     on_durable: impl Fn(WriteSequence) + Send + Sync + 'static,
@@ -180,7 +178,7 @@ pub(super) fn start_task(
 ) -> (Queue, tokio::task::JoinHandle<()>) {
     let (sender, receiver) = tokio::sync::mpsc::unbounded_channel();
     let writer = Writer::new(start, |_| Spare::None);
-    let task = tokio::spawn(writer.run_on_simulated_time(receiver, on_durable, sync_time));
+    let task = trireme_task::spawn(writer.run_on_simulated_time(receiver, on_durable, sync_time));
     (Queue::Task(sender), task)
 }
 
@@ -534,7 +532,6 @@ impl Writer {
     }
 }
 
-#[cfg(feature = "sim")]
 impl Writer {
     /// Like [`run`](Self::run), but time passes between a write and its sync, so that power can be lost in between.
     async fn run_on_simulated_time(

@@ -2,20 +2,25 @@
 
 use bytes::Bytes;
 use serde_json::Value;
+use trireme_apimachinery::{
+    field_error::FieldErrors,
+    json, limits, patch,
+    patch::{Patch, PatchType},
+};
 use trireme_client::token::{CaDigest, Token, TokenRole};
-use trireme_logic::field_error::FieldErrors;
-use trireme_logic::json;
-use trireme_logic::kinds::{self, KINDS};
-use trireme_logic::limits;
-use trireme_logic::object::{KindOps, Object};
-use trireme_logic::patch::{self, Patch, PatchType};
-use trireme_logic::testing::full_object;
-use trireme_proto::api::meta::v1::{MicroTime, Time};
-use trireme_proto::json::transcode;
-use trireme_proto::parts;
-use trireme_proto::quantity::Amount;
-use trireme_proto::selector::{FieldSelector, LabelSelector};
-use trireme_proto::yaml::{self, Bounds};
+use trireme_kinds::{
+    KINDS,
+    object::{KindOps, Object},
+    testing::full_object,
+};
+use trireme_proto::{
+    api::meta::v1::{MicroTime, Time},
+    json::transcode,
+    parts,
+    quantity::Amount,
+    selector::{FieldSelector, LabelSelector},
+    yaml::{self, Bounds},
+};
 
 /// Limits of a manifest.
 const MANIFEST: Bounds = Bounds {
@@ -269,7 +274,8 @@ fn objects() -> Vec<(u8, Value)> {
     let odd = odd.map(|text| serde_json::from_str(text).expect("it is JSON"));
     let named = |value: Value| {
         let place = KINDS.iter().position(|ops| {
-            value["kind"] == ops.info().kind && value["apiVersion"] == kinds::api_version(ops.info()).as_str()
+            value["kind"] == ops.info().kind
+                && value["apiVersion"] == trireme_apimachinery::kind_info::api_version(ops.info()).as_str()
         });
         Some((u8::try_from(place?).ok()?, value))
     };
@@ -344,7 +350,7 @@ fn patch_of_what_is_stored(ops: &'static dyn KindOps, current: &Value, patch: &P
     let Some((schema, names)) = ops.schema().zip(patch.names()) else {
         return;
     };
-    if !kinds::is_same(ops.info(), ops.stored().info()) {
+    if !trireme_kinds::is_same(ops.info(), ops.stored().info()) {
         return;
     }
     let stored = match ops.from_json_value(current.clone()) {
@@ -374,7 +380,7 @@ fn settled(object: Option<Box<dyn Object>>) -> Option<Value> {
     let mut json = object?.to_json_value().ok()?;
     for _ in 0..MESSAGES_DEEP {
         let read = json.as_object()?.clone();
-        let ops = kinds::by_api_version(read["apiVersion"].as_str()?, read["kind"].as_str()?)?;
+        let ops = trireme_kinds::by_api_version(read["apiVersion"].as_str()?, read["kind"].as_str()?)?;
         json = ops.from_json_value(json).ok()?.to_json_value().ok()?;
     }
     Some(json)

@@ -1,11 +1,12 @@
 //! Targets for server-side apply: configurations and managed fields.
 
 use serde_json::Value;
-use trireme_logic::apply::{self, Change, Config, Managers, Part};
-use trireme_logic::fields;
-use trireme_logic::json;
-use trireme_logic::kinds::{KINDS, api_version};
-use trireme_logic::object::KindOps;
+use trireme_admission::{
+    apply,
+    apply::{Change, Config, Managers, Part},
+};
+use trireme_apimachinery::{fields, json, kind_info::api_version};
+use trireme_kinds::{KINDS, object::KindOps};
 use trireme_proto::api::meta::v1::{ManagedFieldsEntry, Time};
 
 use super::api;

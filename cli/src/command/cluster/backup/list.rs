@@ -6,14 +6,14 @@ use anyhow::Result;
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use trireme_cli_runtime::duration::human;
+use trireme_cli_runtime::output::table::Table;
+use trireme_cli_runtime::output::{OutputArgs, show, size, warn};
+use trireme_cli_runtime::session::Session;
 use trireme_proto::v1::{BackupPlace, BackupStatus};
 
 use super::schedule::period;
 use super::source::{BucketArgs, failure};
-use crate::duration::human;
-use crate::output::table::Table;
-use crate::output::{OutputArgs, show, size, warn};
-use crate::session::Session;
 
 /// Flags of `cluster backup list`.
 #[derive(Debug, Args)]

@@ -5,16 +5,16 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use trireme_cli_runtime::duration;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::output::table::Table;
+use trireme_cli_runtime::output::{OutputArgs, show};
+use trireme_cli_runtime::session::Session;
 use trireme_client::Link;
 use trireme_proto::v1::backups_client::BackupsClient;
 use trireme_proto::v1::{BackupSchedule, SetBackupScheduleRequest};
 
 use super::source::{BucketArgs, credentials};
-use crate::duration;
-use crate::exit::{Exit, Failure};
-use crate::output::table::Table;
-use crate::output::{OutputArgs, show};
-use crate::session::Session;
 
 /// Flags of `cluster backup schedule`.
 #[derive(Debug, Args)]

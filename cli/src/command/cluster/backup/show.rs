@@ -2,18 +2,19 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use trireme_control_plane::backups::BackupObjects;
+use trireme_apimachinery::kind_info::KindInfo;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::object::Object;
+use trireme_cli_runtime::output::table::Table;
+use trireme_cli_runtime::output::{Format, OutputArgs, neat, print, print_objects, tell_none_found, warn};
+use trireme_cli_runtime::resolve::Discovery;
+use trireme_cli_runtime::restore::{has_controller, has_finished, rank, retained};
+use trireme_cli_runtime::tell;
+use trireme_cluster::backups::BackupObjects;
 use trireme_control_plane::server::read_backup;
-use trireme_logic::kind::KindInfo;
 
 use super::source::{SourceArgs, show_step, warn_unless_exact};
 use crate::command::cluster::force_new_cluster::explain;
-use crate::exit::{Exit, Failure};
-use crate::object::Object;
-use crate::output::table::Table;
-use crate::output::{Format, OutputArgs, neat, print, print_objects, tell_none_found, warn};
-use crate::resolve::Discovery;
-use crate::restore::{has_controller, has_finished, rank, retained};
 
 /// Resources that the cluster writes itself, without an owner.
 const NOT_WRITTEN_BY_PEOPLE: [&str; 5] = ["endpoints", "events", "ipaddresses", "leases", "nodes"];
@@ -47,7 +48,8 @@ struct Wanted {
 /// `namespace` is empty if none was given.
 pub(super) async fn run(args: ShowArgs, namespace: &str) -> Result<()> {
     let (from, keys) = (args.source.selection()?, args.source.keys()?);
-    let scratch = crate::scratch::directory("trireme-").context("cannot create a temporary directory; set TMPDIR")?;
+    let scratch = trireme_cli_runtime::scratch::directory("trireme-")
+        .context("cannot create a temporary directory; set TMPDIR")?;
     let opened = read_backup(&from, keys.as_ref(), scratch.path()).await;
     show_step("");
     let (backup, point) = opened.map_err(explain)?;

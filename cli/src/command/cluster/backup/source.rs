@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use clap::Args;
 use jiff::Timestamp;
-use trireme_control_plane::backups::{BackupProblem, BackupSource, Bucket, ProblemKind, RestoreFrom, RestoredPoint};
-use trireme_control_plane::encryption::RecoveryKeys;
-use trireme_control_plane::environment::Environment;
+use trireme_base::environment::Environment;
+use trireme_cli_runtime::exit::{Exit, Failure};
+use trireme_cli_runtime::output::warn;
+use trireme_cli_runtime::tell_part;
+use trireme_cluster::backups::{BackupProblem, BackupSource, Bucket, ProblemKind, RestoreFrom, RestoredPoint};
 use trireme_control_plane::server::OldKeys;
+use trireme_pki::encryption::RecoveryKeys;
 use trireme_proto::v1::{BackupBucket, BackupCredentials};
-
-use crate::exit::{Exit, Failure};
-use crate::output::warn;
 
 /// Flags of a bucket. Credentials come from the environment, because other users can see flags.
 #[derive(Debug, Default, PartialEq, Args)]
@@ -71,7 +71,7 @@ fn read_text(path: &Path) -> Result<String> {
 fn parse_time(text: &str) -> Result<Timestamp, String> {
     // A bare number could be meant as seconds since 1970.
     let has_unit = text.ends_with(char::is_alphabetic);
-    let ago = crate::duration::parse(text).ok().filter(|_| has_unit);
+    let ago = trireme_cli_runtime::duration::parse(text).ok().filter(|_| has_unit);
     let ago_ms = ago.and_then(|ago| i64::try_from(ago.as_millis()).ok());
     let time = match ago_ms {
         Some(ago_ms) => Timestamp::from_millisecond(Timestamp::now().as_millisecond() - ago_ms).ok(),

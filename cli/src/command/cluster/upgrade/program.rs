@@ -8,10 +8,10 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result};
 use flate2::read::GzDecoder;
 use sha2::{Digest, Sha256};
+use trireme_cli_runtime::exit::{Exit, Failure};
 use trireme_client::limits::{PROGRAM_CHUNK_BYTES, PROGRAM_MAX_BYTES};
 use trireme_client::programs::{HEADER_BYTES, architecture_of};
 
-use crate::exit::{Exit, Failure};
 use crate::launch::ACCEPTS_SCRIPTS;
 
 /// A program to send.

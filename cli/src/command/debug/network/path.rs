@@ -3,27 +3,27 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use trireme_control_plane::{ConnectionOutcome, ConnectionPath, MayList, PathEndpoint};
-use trireme_logic::diagnosis::pods::problem;
-use trireme_logic::facts::{pods, selectors};
-use trireme_logic::kind::{Kind, metadata_of};
-use trireme_logic::network::state::NetworkState as ServerState;
-use trireme_logic::object::ObjectKey;
-use trireme_logic::world::World;
-use trireme_node_agent::network::explain::{Connection, Resolution, Verdict, judge, resolve, target_at};
-use trireme_node_agent::network::local::LocalPod;
-use trireme_node_agent::network::plan::Protocol;
-use trireme_node_agent::network::plan::policies::{Direction, isolating};
-use trireme_node_agent::network::plan::services::Front;
-use trireme_node_agent::network::range::AddressRange;
-use trireme_node_agent::network::state::{NetworkState, SharedNetwork};
+use trireme_apiserver::page::{ConnectionOutcome, ConnectionPath, MayList, PathEndpoint};
+use trireme_cli_runtime::output::table::{Table, harmless};
+use trireme_diagnosis::pods::problem;
+use trireme_kinds::facts::{pods, selectors};
+use trireme_kinds::kind::{Kind, metadata_of};
+use trireme_kinds::object::ObjectKey;
+use trireme_network::explain::{Connection, Resolution, Verdict, judge, resolve, target_at};
+use trireme_network::local::LocalPod;
+use trireme_network::plan::Protocol;
+use trireme_network::plan::policies::{Direction, isolating};
+use trireme_network::plan::services::Front;
+use trireme_network::range::AddressRange;
+use trireme_network::state::{NetworkState, SharedNetwork};
 use trireme_proto::api::core::v1::{Namespace, Node, Pod, Service};
 use trireme_proto::api::discovery::v1::EndpointSlice;
 use trireme_proto::api::networking::v1::NetworkPolicy;
 use trireme_proto::v1::NetworkMessage;
+use trireme_world::World;
+use trireme_world::network::state::NetworkState as ServerState;
 
 use super::{Host, Target};
-use crate::output::table::{Table, harmless};
 
 /// Revision of the state. It shows one moment, not a history.
 const REVISION: i64 = 1;
@@ -539,9 +539,8 @@ mod tests {
 
     use expect_test::expect;
     use serde_json::{Value, json};
-    use trireme_logic::kind::KindInfo;
-    use trireme_logic::kinds;
-    use trireme_logic::world::Mutation;
+    use trireme_apimachinery::kind_info::KindInfo;
+    use trireme_world::Mutation;
 
     use super::*;
 
@@ -549,7 +548,7 @@ mod tests {
         let mut world = World::new();
         for object in objects {
             let (version, kind) = (object["apiVersion"].as_str().unwrap(), object["kind"].as_str().unwrap());
-            let kind = kinds::by_api_version(version, kind).unwrap();
+            let kind = trireme_kinds::by_api_version(version, kind).unwrap();
             let mut object = kind.from_json_value(object.clone()).unwrap();
             object.set_defaults();
             world.apply(Mutation::Put(Arc::from(object)), REVISION);

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import examples from '../../../../../cli/testdata/undo.json';
+import examples from '../../../../../cli/runtime/testdata/undo.json';
 import { changes, differences, type Version } from './changes';
 import { decode, encode } from './grpc';
 import { chosen, mergePatch, parse, restorable } from './rules';

@@ -1,6 +1,6 @@
 // The parts of an object that an undo reverts or restores. Pure.
 //
-// The rules are those of `trireme undo`. The tests of both read `cli/testdata/undo.json`.
+// The rules are those of `trireme undo`. The tests of both read `cli/runtime/testdata/undo.json`.
 
 /** Any JSON object. */
 export type Json = Record<string, any>;
