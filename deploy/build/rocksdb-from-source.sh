@@ -37,7 +37,7 @@ rocksdb = { version = "=$ROCKSDB_CRATE_VERSION", default-features = false, featu
 TOML
 echo 'fn main() {}' >"$work/crate/src/main.rs"
 # The caller may be a build script.
-unset ROCKSDB_LIB_DIR CARGO_TARGET_DIR CARGO_BUILD_BUILD_DIR CARGO_ENCODED_RUSTFLAGS RUSTC_WORKSPACE_WRAPPER RUSTC_WRAPPER
+unset ROCKSDB_LIB_DIR CARGO_{TARGET_DIR,BUILD_BUILD_DIR,ENCODED_RUSTFLAGS,MAKEFLAGS} RUSTC_{WORKSPACE_,}WRAPPER
 export ROCKSDB_COMPILE=1
 (cd "$work/crate" && cargo fetch --quiet)
 
