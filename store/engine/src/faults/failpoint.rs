@@ -4,10 +4,6 @@
 //! anything. Failpoints are armed for the process through a file, so a running server can be told.
 
 /// Place in the code at which the process can crash.
-#[cfg_attr(
-    not(any(debug_assertions, feature = "faults")),
-    expect(unreachable_pub, reason = "it is the feature's to show")
-)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Failpoint {
     /// The log is about to write a batch.
@@ -77,9 +73,9 @@ pub use on::point;
 mod off {
     use super::Failpoint;
 
-    /// Nothing.
+    /// Does nothing: this build has no fault injection.
     #[inline(always)]
-    pub(crate) const fn point(_at: Failpoint) {}
+    pub const fn point(_at: Failpoint) {}
 }
 
 #[cfg(any(debug_assertions, feature = "faults"))]
