@@ -1,6 +1,6 @@
 //! Permits: proof that an action was authorized.
 //!
-//! [`Authorizer`](super::Authorizer) defines what each user may do. A [`Permit`] names what it allows, and the registry refuses
+//! [`Authorizer`] defines what each user may do. A [`Permit`] names what it allows, and the registry refuses
 //! everything else. Nodes get objects through the node agent service, which sends only their own (I6).
 
 use std::{future::pending, ops::Deref, sync::Arc};

@@ -1,6 +1,6 @@
 //! Calls about the cluster itself: joining, certificates, members and alarms.
 //!
-//! Any server handles them. [`ClusterControl`] forwards changes that only the leader can make.
+//! Any server handles them. `ClusterControl` forwards changes that only the leader can make.
 
 pub(crate) mod alarms;
 pub(crate) mod audit;

@@ -430,7 +430,7 @@ impl Resources for ResourcesService {
 
     type WatchStream = Empty<Result<WatchEvent, Status>>;
 
-    /// Is never called, because [`ResourcesRoute`] serves watches.
+    /// Is never called, because `ResourcesRoute` serves watches.
     async fn watch(&self, _request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         Err(Status::unimplemented("a watch came to where none is answered"))
     }
