@@ -80,6 +80,8 @@ pub struct StoreStatus {
     pub idle: Duration,
     /// Load of its priority levels.
     pub flow_control: FlowControlUsage,
+    /// Describes its disk and its links to other servers, if an fsync or a round trip takes 100 ms or more.
+    pub latency_warnings: Vec<String>,
 }
 
 impl Store {
@@ -164,6 +166,7 @@ impl Store {
             state_hash: hash.iter().map(|byte| format!("{byte:02x}")).collect(),
             idle: self.node.progress.idle(),
             flow_control: self.flow_control_usage(),
+            latency_warnings: self.node.latency_warnings(),
         }
     }
 
@@ -228,7 +231,7 @@ impl Store {
         let mut cluster = self.node.views.cluster.clone();
         let found = cluster
             .wait_for(|view| view.stopped.is_some() || view.leader.is_some_and(|leader| view.member(leader).is_some()));
-        match tokio::time::timeout(limits::LEADER_WAIT, found).await {
+        match tokio::time::timeout(self.node.timeout(limits::LEADER_WAIT), found).await {
             Ok(Ok(view)) => view
                 .leader
                 .and_then(|leader| view.member(leader).cloned())
@@ -410,6 +413,18 @@ impl Store {
         self.change(Change::TransferLeadership(to)).await.map(drop)
     }
 
+    /// Transfers the leadership to the voter with the longest log and waits for it, if this server leads. Call it before
+    /// [`shutdown`](Self::shutdown), so that the others need no election. A failure is logged.
+    pub async fn step_down(&self) {
+        self.node.step_down().await;
+    }
+
+    /// Returns true if a majority of the voters has answered this server's heartbeats within two election timeouts. It
+    /// depends on a clock, so safety must not depend on it.
+    pub fn reaches_majority(&self) -> bool {
+        self.node.reaches_majority()
+    }
+
     /// Stops the replica: rejects new requests, flushes the state and closes the log. Acknowledged writes survive
     /// without this call, too.
     pub async fn shutdown(&self) {
@@ -452,7 +467,7 @@ impl Store {
             Consistency::Serializable => Ok(()),
             Consistency::AtLeast(revision) => {
                 let waited = self.node.hub.wait_applied(revision);
-                tokio::time::timeout(limits::READ_DEADLINE, waited)
+                tokio::time::timeout(self.node.timeout(limits::READ_DEADLINE), waited)
                     .await
                     .unwrap_or_else(|_| {
                         Err(KvError::FutureRevision {

@@ -306,7 +306,7 @@ async fn a_learner_that_lacks_one_entry_is_not_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_learner_that_is_too_far_away_for_heartbeats_is_not_promoted() {
+async fn a_distant_learner_is_promoted_and_its_link_is_reported() {
     let proxies = Proxies::new();
     let connector = proxies.clone();
     let setup = Setup {
@@ -319,10 +319,19 @@ async fn a_learner_that_is_too_far_away_for_heartbeats_is_not_promoted() {
     cluster.wait_until_equal().await;
     let period = Duration::from_millis(cluster.config(1).timings.heartbeat_period_ms);
     proxies.route(learner).set(Rule::Delay(period));
-    let refusal = cluster.store(1).promote_ready(learner).await.unwrap_err();
-    assert!(refusal.to_string().contains("--heartbeat-period-ms"), "{refusal}");
-    proxies.route(learner).set(Rule::Pass);
     cluster.store(1).promote(learner).await.unwrap();
+    write(&cluster.store(1), put("/far", "x")).await;
+    let is_named = |cluster: &Cluster| {
+        cluster
+            .store(1)
+            .status()
+            .latency_warnings
+            .concat()
+            .contains("slow link to server-2")
+    };
+    cluster.wait("the link is reported", is_named).await;
+    proxies.route(learner).set(Rule::Pass);
+    cluster.wait("the report ends", |cluster| !is_named(cluster)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -149,6 +149,33 @@ async fn the_servers_of_a_cluster_that_was_recovered_elsewhere_stop_serving() {
     assert_eq!(recovered.store(4).quarantined(), None);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_whose_response_is_lost_is_sent_again_and_applied_once() {
+    let links: Arc<Mutex<BTreeMap<u64, Arc<Links>>>> = Arc::default();
+    let setup = Setup {
+        network: Some(network(&links)),
+        ..Setup::default()
+    };
+    let cluster = Cluster::start_as(3, setup).await;
+    let leader = cluster.wait_for_leader().await;
+    let follower = cluster.follower(leader);
+    let mut revision = write(&cluster.store(follower), put("/counted", "x")).await.revision;
+    // The proxy delivers the request that crosses the limit, and then closes the connection.
+    let route = links.lock().unwrap()[&follower].proxies.route(leader);
+    route.set(Rule::CutAfter {
+        bytes: 20_000,
+        times: 5,
+    });
+    while route.cuts() < 5 {
+        let written = cluster
+            .store(follower)
+            .txn(put("/counted", "x".repeat(2_000)), None)
+            .await;
+        revision += 1;
+        assert_eq!(written.unwrap().revision, revision);
+    }
+}
+
 /// Connections of one server to the others. One of them can be cut.
 struct Links {
     proxies: Arc<Proxies>,
@@ -213,6 +240,7 @@ async fn a_third_server_passes_writes_on_to_a_leader_that_cannot_be_reached() {
         let third = (1..=3).find(|id| ![leader, follower].contains(id)).unwrap();
         write(&cluster.store(follower), put("/before", "x")).await;
 
+        let term = cluster.store(leader).status().term;
         let links = |id: u64| links.lock().unwrap()[&id].clone();
         links(follower).cut(leader);
         if both_ways {
@@ -237,5 +265,10 @@ async fn a_third_server_passes_writes_on_to_a_leader_that_cannot_be_reached() {
         } else {
             assert_eq!(get(&cluster.store(follower), "/passed-on").await, Some("3".into()));
         }
+        assert_eq!(
+            cluster.store(third).status().term,
+            term,
+            "one follower's refused connections depose no leader"
+        );
     }
 }

@@ -11,6 +11,7 @@
 //! | id-reuse | a member goes and another comes | what must be true of the members |
 //! | watch-skips-at-compaction | compactions under load | the rules of watches |
 //! | snapshot-newer-than-metadata | a follower falls behind under load | the installation, which compares the two |
+//! | fixed-vote-timeout | the leader fails on slow hardware | the simulation's bound for a commit |
 //!
 //! The servers are stores in this process, unless a process has to die.
 
@@ -42,7 +43,22 @@ async fn run(bug: Planted, planted: Option<Planted>, seed: u64) -> Result<Findin
         Planted::IdReuse => replicas::member_replaced(planted).await,
         Planted::WatchSkipsAtCompaction => observed::compacted(planted, seed).await,
         Planted::SnapshotNewerThanMetadata => processes::follower_caught_up(planted, seed).await,
+        Planted::FixedVoteTimeout => simulated(planted, seed).await,
     }
+}
+
+/// Runs one seed of the simulation.
+async fn simulated(planted: Option<Planted>, seed: u64) -> Result<Findings> {
+    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_soak"));
+    command.args(["sim", "--fault-seconds", "1", "--seed", &seed.to_string()]);
+    command.args(planted.iter().flat_map(|bug| ["--plant", bug.name()]));
+    let output = String::from_utf8(command.output().await?.stdout)?;
+    let broken = output
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("BROKEN ")?.split_once(": "));
+    Ok(broken
+        .map(|(check, what)| (check.to_owned(), what.to_owned()))
+        .collect())
 }
 
 /// Returns the check that must find a bug, and a text in its violations.
@@ -57,6 +73,7 @@ fn meant_for(bug: Planted) -> (&'static str, &'static str) {
         Planted::IdReuse => ("members", "id 2"),
         Planted::WatchSkipsAtCompaction => ("watch: resumable", "skipped"),
         Planted::SnapshotNewerThanMetadata => ("installation", "was announced as of"),
+        Planted::FixedVoteTimeout => ("liveness", ""),
     }
 }
 
@@ -125,6 +142,11 @@ async fn watch_skips_at_compaction() {
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshot_newer_than_metadata() {
     check(Planted::SnapshotNewerThanMetadata).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fixed_vote_timeout() {
+    check(Planted::FixedVoteTimeout).await;
 }
 
 #[test]

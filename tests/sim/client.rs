@@ -40,6 +40,8 @@ pub struct Shared {
     pub outside: Arc<Outside>,
     /// Seed of all random choices.
     pub seed: u64,
+    /// Factor for timeouts.
+    pub slowdown: u32,
     stopped: AtomicBool,
     newest: AtomicI64,
     compacted: AtomicI64,
@@ -60,10 +62,11 @@ pub struct ClientRecord {
 
 impl Shared {
     /// Creates the state of a new run.
-    pub fn new(outside: Arc<Outside>, seed: u64) -> Self {
+    pub fn new(outside: Arc<Outside>, seed: u64, slowdown: u32) -> Self {
         Self {
             outside,
             seed,
+            slowdown,
             stopped: AtomicBool::new(false),
             newest: AtomicI64::new(1),
             compacted: AtomicI64::new(0),
@@ -167,7 +170,7 @@ async fn request(
         _ => None,
     };
     let invoked = shared.outside.moment();
-    let sent = send(access, &op, fence, REQUEST_TIMEOUT).await;
+    let sent = send(access, &op, fence, REQUEST_TIMEOUT * shared.slowdown).await;
     let returned = shared.outside.moment();
     shared.outside.note(|| {
         let asked = format!(
@@ -321,7 +324,7 @@ async fn read_past(shared: &Shared, access: &Access, record: &mut ClientRecord, 
     let task = access.handle.spawn(trireme_task::boxed(
         async move { store.range(request, consistency).await },
     ));
-    match tokio::time::timeout(REQUEST_TIMEOUT, task).await {
+    match tokio::time::timeout(REQUEST_TIMEOUT * shared.slowdown, task).await {
         Ok(Ok(Ok(response))) => {
             record.past_reads.push(PastRead {
                 range,
@@ -348,7 +351,7 @@ async fn keep_alive(shared: &Shared, access: &Access, record: &mut ClientRecord)
     let task = access
         .handle
         .spawn(trireme_task::boxed(async move { store.keep_alive(lease).await }));
-    let sent = tokio::time::timeout(REQUEST_TIMEOUT, task).await;
+    let sent = tokio::time::timeout(REQUEST_TIMEOUT * shared.slowdown, task).await;
     shared.outside.note(|| {
         format!(
             "lease {lease} was renewed at {} from {invoked}: {sent:?}",

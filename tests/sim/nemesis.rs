@@ -14,9 +14,9 @@ const PAUSE_MAX_MS: Millis = 1_000;
 /// Maximum duration of a fault, in milliseconds.
 const HOLD_MAX_MS: Millis = 2_500;
 /// Maximum delay of a packet on a slow link, in milliseconds.
-const SLOW_LINK_MAX_MS: Millis = 150;
+const SLOW_LINK_MAX_MS: Millis = 200;
 /// Maximum duration of a sync on a slow disk, in milliseconds.
-const SLOW_DISK_MAX_MS: Millis = 300;
+const SLOW_DISK_MAX_MS: Millis = 1_000;
 /// Maximum time for which disks hang before a power loss, in milliseconds.
 const HANGING_DISKS_MAX_MS: Millis = 250;
 /// Minimum time until a killed process restarts, in milliseconds. Shorter than the others need to notice.
@@ -110,7 +110,8 @@ impl Nemesis {
         }
         if now >= self.next {
             self.strike(world);
-            self.next = now + self.random.random_range(50..PAUSE_MAX_MS);
+            self.next =
+                now + self.random.random_range(50..PAUSE_MAX_MS) * Millis::from(world.setup.hardware.slowdown());
         }
     }
 
@@ -190,15 +191,33 @@ impl Nemesis {
         let fault = FAULTS[self.random.random_range(0..FAULTS.len())];
         let Some(victim) = self.victim(world) else { return };
         let until = world.now() + self.hold();
+        self.inject(world, fault, victim, until);
+    }
+
+    /// Takes a server away in a random way, until [`heal`](Self::heal).
+    pub fn take_away(&mut self, world: &mut World, victim: MachineId) {
+        let faults = [
+            Fault::Shutdown,
+            Fault::Kill,
+            Fault::PowerLoss,
+            Fault::Stop,
+            Fault::IsolatedServer,
+        ];
+        let fault = faults[self.random.random_range(0..faults.len())];
+        self.inject(world, fault, victim, Millis::MAX);
+    }
+
+    fn inject(&mut self, world: &mut World, fault: Fault, victim: MachineId, until: Millis) {
         self.strikes += 1;
         world.note(format_args!("strike {fault:?} at {victim} until {until}"));
         match fault {
             Fault::Shutdown => {
                 if let Some(access) = world.outside.access(victim) {
                     let store = access.store;
-                    access
-                        .handle
-                        .spawn(trireme_task::boxed(async move { store.shutdown().await }));
+                    access.handle.spawn(trireme_task::boxed(async move {
+                        store.step_down().await;
+                        store.shutdown().await;
+                    }));
                 }
                 self.plan(until, Mend::EndAndRestart(victim));
             }

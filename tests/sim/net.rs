@@ -51,6 +51,8 @@ struct State {
     /// Events waiting at cut links.
     waiting: BTreeMap<(MachineId, MachineId), Vec<Event>>,
     delays: BTreeMap<(MachineId, MachineId), (Millis, Millis)>,
+    /// Added to the delay of every packet.
+    distance_ms: Millis,
     /// Unused ends of connections. They are closed outside the lock.
     untaken: Vec<SimStream>,
 }
@@ -136,6 +138,7 @@ impl Net {
                 cut: BTreeSet::new(),
                 waiting: BTreeMap::new(),
                 delays: BTreeMap::new(),
+                distance_ms: 0,
                 untaken: Vec::new(),
             }),
             trace,
@@ -232,6 +235,11 @@ impl Net {
     /// Sets the delay of these directions, and resets all others.
     pub fn delay(&self, delays: BTreeMap<(MachineId, MachineId), (Millis, Millis)>) {
         self.state().delays = delays;
+    }
+
+    /// Adds this time to every round trip from now on.
+    pub fn set_round_trip(&self, round_trip_ms: Millis) {
+        self.state().distance_ms = round_trip_ms / 2;
     }
 
     /// Requests a connection. Pass the returned number to [`dialled`](Self::dialled).
@@ -343,7 +351,7 @@ impl Net {
 impl State {
     fn enqueue(&mut self, from: MachineId, to: MachineId, event: Event) {
         let (least, most) = self.delays.get(&(from, to)).copied().unwrap_or(USUAL_DELAY_MS);
-        let mut due = self.now + self.random.random_range(least..=most);
+        let mut due = self.now + self.distance_ms + self.random.random_range(least..=most);
         if let Event::Arrives(id) = event
             && let Some(pipe) = self.pipes.get_mut(&id)
         {

@@ -253,7 +253,7 @@ async fn request(shared: &Shared, access: &Access, name: String, asked: Asked, t
     let task = access.handle.spawn(trireme_task::boxed(async move {
         carry_out(&registry, &sent.0, &sent.1, &sent.2).await
     }));
-    let answer = timeout(REQUEST_TIMEOUT, task).await;
+    let answer = timeout(REQUEST_TIMEOUT * shared.slowdown, task).await;
     let returned = shared.outside.moment();
     let told = match answer {
         Ok(Ok(Ok((revision, token)))) => ObjectResponse::Done(revision, token),

@@ -19,7 +19,7 @@ use super::{
     nemesis::Nemesis,
     net::{MachineId, Millis},
     objects::{run_objects, watch_objects},
-    server::{Access, Setup},
+    server::{Access, Hardware, Setup},
     stream::node,
     trace::Trace,
     upkeep::{ChangesSoFar, change_members, compact_now_and_then},
@@ -41,8 +41,12 @@ const WATCHERS: usize = 2;
 const FOUNDING_MS: Millis = 60_000;
 /// Timeout after the faults until every server accepts a write and has all writes, in milliseconds.
 const LIVENESS_MS: Millis = 60_000;
-/// Timeout of a write after the faults.
-const LIVENESS_WRITE: Duration = Duration::from_secs(15);
+/// Bound for a write after the faults: a time in milliseconds, and rounds of the hardware.
+const RECOVERY_MS: Millis = 15_000;
+const RECOVERY_ROUNDS: u64 = 25;
+/// The same after a healthy cluster has lost its leader, beyond two election timeouts.
+const FAILOVER_MS: Millis = 1_000;
+const FAILOVER_ROUNDS: u64 = 16;
 /// Time for which an abandoned membership change can continue, in milliseconds.
 const SETTLING_MS: Millis = 12_000;
 /// Period in which the servers are checked, in milliseconds.
@@ -67,6 +71,8 @@ pub struct Options {
 pub struct Report {
     /// The seed.
     pub seed: u64,
+    /// Latencies that the seed has drawn.
+    pub hardware: Hardware,
     /// Violations in order.
     pub violations: Vec<Violation>,
     /// Number of executed, refused and unknown requests.
@@ -149,7 +155,7 @@ pub fn run(options: &Options) -> anyhow::Result<Report> {
     expect(unused_variables, reason = "only bugs are asked for")
 )]
 fn setup(options: &Options, random: &mut SmallRng) -> Setup {
-    let timings = [(100, 500, 1_000), (50, 250, 500), (30, 150, 400)];
+    let timings = [(100, 700, 850), (50, 250, 500), (30, 150, 400)];
     let (heartbeat_period_ms, election_timeout_min_ms, election_timeout_max_ms) =
         timings[random.random_range(0..timings.len())];
     let log_keep_entries = random.random_range(5..60);
@@ -159,6 +165,7 @@ fn setup(options: &Options, random: &mut SmallRng) -> Setup {
             election_timeout_min_ms,
             election_timeout_max_ms,
         },
+        hardware: Hardware::draw(random),
         sizes: Sizes {
             log_tail_cache_bytes: [0, 4 << 10, 4 << 20][random.random_range(0..3)],
             snapshot_log_entries: random.random_range(20..150),
@@ -191,7 +198,9 @@ impl Run {
         if !self.found(servers) {
             return;
         }
-        let shared = Arc::new(Shared::new(self.world.outside.clone(), random.random()));
+        self.world.slow_down();
+        let slowdown = self.world.setup.hardware.slowdown();
+        let shared = Arc::new(Shared::new(self.world.outside.clone(), random.random(), slowdown));
         let goal = Arc::<Goal>::default();
         let changes = ChangesSoFar::default();
         let clients: Vec<_> = (0..CLIENTS)
@@ -211,7 +220,7 @@ impl Run {
             .then(|| self.world.spawn(change_members(shared.clone(), changes.clone())));
 
         let mut nemesis = Nemesis::new(random.random());
-        let end = self.world.now() + options.faults_ms;
+        let end = self.world.now() + options.faults_ms * Millis::from(slowdown);
         while self.world.now() < end && self.violations.is_empty() {
             nemesis.step(&mut self.world);
             self.step();
@@ -247,7 +256,7 @@ impl Run {
         self.record.changes = std::mem::take(&mut *changes.lock().unwrap_or_else(PoisonError::into_inner));
         self.record.compacted = shared.compacted();
         self.collect_history();
-        self.come_to_rest(&shared, &goal, watchers);
+        self.come_to_rest(&mut nemesis, &shared, &goal, watchers);
         if self.violations.is_empty() {
             self.read_kept();
             self.violations = invariants::judge(&self.record);
@@ -432,34 +441,22 @@ impl Run {
         }
     }
 
-    /// Waits until a write through every server succeeds, all have the same index and state, and the watchers have
-    /// reached the end.
-    fn come_to_rest(&mut self, shared: &Arc<Shared>, goal: &Arc<Goal>, watchers: Vec<JoinHandle<WatchRecord>>) {
+    /// Waits until a write through every server succeeds, also one without the leader, all have the same index and
+    /// state, and the watchers have reached the end.
+    fn come_to_rest(
+        &mut self,
+        nemesis: &mut Nemesis,
+        shared: &Arc<Shared>,
+        goal: &Arc<Goal>,
+        watchers: Vec<JoinHandle<WatchRecord>>,
+    ) {
         let Some(machines) = self.members() else { return };
-        let mut last = 0;
-        for (place, machine) in machines.iter().copied().enumerate() {
-            let write = self.world.spawn(trireme_task::boxed(last_requests(
-                shared.clone(),
-                machine,
-                CLIENTS + place,
-            )));
-            match self.finish("a write after the faults", write) {
-                Some(Ok(calls)) => {
-                    for call in &calls {
-                        if let Outcome::Done { revision, .. } = &call.outcome {
-                            last = last.max(*revision);
-                        }
-                    }
-                    self.record.history.calls.extend(calls);
-                }
-                Some(Err(why)) => self.broken("liveness", format!("through machine {machine}: {why}")),
-                None => {}
-            }
-            if !self.violations.is_empty() {
-                return;
-            }
+        let bound_ms = RECOVERY_MS + RECOVERY_ROUNDS * self.world.setup.hardware.round_ms();
+        if !self.write_through(shared, &machines, bound_ms) || !self.fail_over(nemesis, shared) {
+            return;
         }
-        goal.end.store(last, Ordering::Relaxed);
+        let last = self.record.history.calls.iter().filter_map(revision).max();
+        goal.end.store(last.unwrap_or(0), Ordering::Relaxed);
         for watcher in watchers {
             let Some(record) = self.finish("a watcher reaches the end", watcher) else {
                 return;
@@ -485,6 +482,47 @@ impl Run {
                 "the servers did not reach the same index and state".to_owned(),
             );
         }
+    }
+
+    /// Checks that a write through each of these servers is acknowledged within `bound_ms`.
+    fn write_through(&mut self, shared: &Arc<Shared>, machines: &[MachineId], bound_ms: Millis) -> bool {
+        let first_client = CLIENTS + self.record.history.calls.len();
+        let write = |machine: &MachineId| {
+            let requests = last_requests(
+                shared.clone(),
+                *machine,
+                first_client + machine,
+                Duration::from_millis(bound_ms),
+            );
+            (*machine, self.world.spawn(requests))
+        };
+        for (machine, write) in machines.iter().map(write).collect::<Vec<_>>() {
+            match self.finish("a write after the faults", write) {
+                Some(Ok(calls)) => self.record.history.calls.extend(calls),
+                Some(Err(why)) => self.broken("liveness", format!("through machine {machine}: {why}")),
+                None => {}
+            }
+        }
+        self.violations.is_empty()
+    }
+
+    /// Takes the leader of a healthy cluster away, and checks that the connected majority commits within a bound.
+    fn fail_over(&mut self, nemesis: &mut Nemesis, shared: &Arc<Shared>) -> bool {
+        let Some(mut machines) = self.members() else {
+            return false;
+        };
+        let reachable = self.world.outside.reachable();
+        let leader = reachable
+            .values()
+            .max_by_key(|access| access.store.leadership().borrow().map(|led| led.term));
+        let leader = leader.expect("there are members").machine;
+        machines.retain(|machine| *machine != leader);
+        nemesis.take_away(&mut self.world, leader);
+        let Setup { timings, hardware, .. } = self.world.setup;
+        let bound_ms = FAILOVER_MS + 2 * timings.election_timeout_max_ms + FAILOVER_ROUNDS * hardware.round_ms();
+        let commits = self.write_through(shared, &machines, bound_ms);
+        nemesis.heal(&mut self.world);
+        commits
     }
 
     /// Returns the members' machines when there is a leader. Switches off other machines.
@@ -544,6 +582,7 @@ impl Run {
         });
         Report {
             seed: options.seed,
+            hardware: self.world.setup.hardware,
             tally: tally(&self.record.history.calls),
             watches: (watches.len(), watches.iter().map(|watch| watch.events().count()).sum()),
             objects: self.record.objects.iter().map(|record| record.calls.len()).sum(),
@@ -568,17 +607,22 @@ fn revision(call: &Call) -> Option<i64> {
 }
 
 /// Writes a key and reads everything through a server, until both succeed.
-async fn last_requests(shared: Arc<Shared>, machine: MachineId, client: usize) -> Result<Vec<Call>, String> {
+async fn last_requests(
+    shared: Arc<Shared>,
+    machine: MachineId,
+    client: usize,
+    bound: Duration,
+) -> Result<Vec<Call>, String> {
     let mut calls = Vec::new();
     let all = Op::One(KeyOp::Range {
         range: Range::between("k", "l"),
         limit: 0,
     });
     let mut written = 0;
-    let deadline = tokio::time::Instant::now() + LIVENESS_WRITE;
+    let deadline = tokio::time::Instant::now() + bound;
     loop {
         if tokio::time::Instant::now() >= deadline {
-            return Err(format!("no write was acknowledged within {LIVENESS_WRITE:?}"));
+            return Err(format!("no write was acknowledged within {bound:?}"));
         }
         let Some(access) = shared.outside.access(machine) else {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -590,8 +634,8 @@ async fn last_requests(shared: Arc<Shared>, machine: MachineId, client: usize) -
             value: format!("{client}.{written}"),
             lease: 0,
         });
-        let wrote = one(&shared, &access, client, put, &mut calls).await;
-        if wrote && one(&shared, &access, client, all.clone(), &mut calls).await {
+        let wrote = one(&shared, &access, client, put, deadline, &mut calls).await;
+        if wrote && one(&shared, &access, client, all.clone(), deadline + bound, &mut calls).await {
             return Ok(calls);
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -599,9 +643,16 @@ async fn last_requests(shared: Arc<Shared>, machine: MachineId, client: usize) -
 }
 
 /// Sends a request, and records it if it may have had an effect. Returns true if it succeeded.
-async fn one(shared: &Shared, access: &Access, client: usize, op: Op, calls: &mut Vec<Call>) -> bool {
+async fn one(
+    shared: &Shared,
+    access: &Access,
+    client: usize,
+    op: Op,
+    deadline: tokio::time::Instant,
+    calls: &mut Vec<Call>,
+) -> bool {
     let invoked = shared.outside.moment();
-    let sent = send(access, &op, None, LIVENESS_WRITE).await;
+    let sent = send(access, &op, None, deadline - tokio::time::Instant::now()).await;
     let returned = shared.outside.moment();
     shared
         .outside

@@ -47,6 +47,8 @@ const SYNC_MICROS: std::ops::RangeInclusive<u64> = 100..=2_000;
 pub struct Setup {
     /// Timings of consensus.
     pub timings: Timings,
+    /// Speed of disks and links without faults.
+    pub hardware: Hardware,
     /// Sizes, small enough to cause snapshots and purges.
     pub sizes: Sizes,
     /// Average number of writes between two spontaneous flushes of the state.
@@ -54,6 +56,39 @@ pub struct Setup {
     /// Bug in every server.
     #[cfg(any(debug_assertions, feature = "faults"))]
     pub planted: Option<trireme_engine::faults::Planted>,
+}
+
+/// Latencies of a run beyond those of a fast LAN, in milliseconds.
+#[derive(Debug, Clone, Copy)]
+pub struct Hardware {
+    /// Duration of an fsync on the slowest disk.
+    pub sync_ms: Millis,
+    /// Round trip between two servers.
+    pub round_trip_ms: Millis,
+}
+
+impl Hardware {
+    /// Draws slow disks and long links, each for a third of the runs.
+    pub fn draw(random: &mut SmallRng) -> Self {
+        let mut draw = |most: [Millis; 6]| {
+            let most = most[random.random_range(0..most.len())];
+            random.random_range(most / 4..=most)
+        };
+        Self {
+            sync_ms: draw([0, 0, 0, 0, 250, 1_000]),
+            round_trip_ms: draw([0, 0, 0, 0, 150, 400]),
+        }
+    }
+
+    /// Time that the hardware adds to one round of consensus.
+    pub fn round_ms(self) -> Millis {
+        self.sync_ms + self.round_trip_ms
+    }
+
+    /// Factor for pauses between faults and for clients' timeouts, so that requests succeed in between.
+    pub fn slowdown(self) -> u32 {
+        1 + self.round_ms().div_ceil(300) as u32
+    }
 }
 
 /// A machine.
@@ -64,6 +99,8 @@ pub struct Server {
     pub id: u64,
     /// Additional duration of a sync, in milliseconds.
     pub slow_disk_ms: Arc<AtomicU64>,
+    /// The same without faults. Each sync takes 60 to 100 % of it.
+    pub usual_disk_ms: Arc<AtomicU64>,
     hardware: Machine,
     directory: PathBuf,
     setup: Setup,
@@ -118,12 +155,14 @@ impl Server {
     pub fn new(machine: MachineId, id: u64, parent: &std::path::Path, setup: Setup, seed: u64) -> Self {
         let mut random = SmallRng::seed_from_u64(seed);
         let slow_disk_ms = Arc::new(AtomicU64::new(0));
-        let slow = slow_disk_ms.clone();
+        let usual_disk_ms = Arc::new(AtomicU64::new(0));
+        let (slow, usual_ms) = (slow_disk_ms.clone(), usual_disk_ms.clone());
         let disk = Mutex::new(SmallRng::seed_from_u64(random.random()));
         let sync_time: SyncTime = Arc::new(move || {
             let mut random = disk.lock().unwrap_or_else(PoisonError::into_inner);
             let usual = Duration::from_micros(random.random_range(SYNC_MICROS));
-            usual + Duration::from_millis(slow.load(Ordering::Relaxed))
+            let usual_ms = usual_ms.load(Ordering::Relaxed) * random.random_range(60..=100) / 100;
+            usual + Duration::from_millis(usual_ms + slow.load(Ordering::Relaxed))
         });
         let mut flushes = SmallRng::seed_from_u64(random.random());
         let flush_one_in = setup.flush_one_in;
@@ -131,6 +170,7 @@ impl Server {
             machine,
             id,
             slow_disk_ms,
+            usual_disk_ms,
             hardware: Machine::new(sync_time, move || flushes.random_ratio(1, flush_one_in)),
             directory: parent.join(format!("machine-{machine}")),
             setup,

@@ -31,7 +31,8 @@ pub struct World {
     /// The clients' view.
     pub outside: Arc<Outside>,
     clients: Runtime,
-    setup: Setup,
+    /// Configuration of the servers.
+    pub setup: Setup,
     random: SmallRng,
     directory: TempDir,
 }
@@ -153,6 +154,16 @@ impl World {
         let mut server = Server::new(machine, id, self.directory.path(), self.setup, seed);
         server.start(&self.net, first);
         self.servers.insert(machine, server);
+    }
+
+    /// Gives the links and most disks the latencies of the run.
+    pub fn slow_down(&mut self) {
+        self.net.set_round_trip(self.setup.hardware.round_trip_ms);
+        for server in self.servers.values().filter(|_| self.random.random_bool(0.85)) {
+            server
+                .usual_disk_ms
+                .store(self.setup.hardware.sync_ms, std::sync::atomic::Ordering::Relaxed);
+        }
     }
 
     /// Starts a client's task.

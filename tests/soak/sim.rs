@@ -120,9 +120,12 @@ fn line(report: &Report) -> String {
     let (watches, events) = report.watches;
     let (hash, lines) = report.trace;
     format!(
-        "seed {}: {done} executed, {refused} refused, {unknown} unknown, {} revisions, {watches} watches with {events} events, \
+        "seed {}: fsync {} ms, round trip {} ms, \
+         {done} executed, {refused} refused, {unknown} unknown, {} revisions, {watches} watches with {events} events, \
          {} API requests, {} faults, {} terms, {:.1} s in {:.2} s, trace {hash:016x} of {lines} lines",
         report.seed,
+        report.hardware.sync_ms,
+        report.hardware.round_trip_ms,
         report.revision,
         report.objects,
         report.strikes,

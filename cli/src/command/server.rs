@@ -26,6 +26,7 @@ use trireme_pki::TokenWebhookConfig;
 use trireme_policy::audit::AuditPolicy;
 use trireme_policy::token_issuers::AuthenticationSettings;
 use trireme_policy::token_webhook::TokenReviewVersion;
+use trireme_store::Timings;
 
 use crate::config_file::flags::FileFlags;
 use crate::launch::{Launch, Probe};
@@ -140,13 +141,13 @@ pub(crate) struct ServerArgs {
     /// Do not start before this time, in milliseconds since 1970; a server sets it when a drill kills it
     #[arg(long, env = trireme_apiserver::handlers::DOWN_UNTIL_VARIABLE, hide = true, value_name = "MS")]
     down_until_ms: Option<i64>,
-    /// Period of the leader's heartbeats; at least twice the round trip between servers (default: 100)
+    /// Period of the leader's heartbeats; no timer needs tuning for slow disks or links (default: 100)
     #[arg(long, value_name = "MS")]
     heartbeat_period_ms: Option<u64>,
-    /// Minimum time without a heartbeat before an election; 4 heartbeat periods are good (default: 400)
+    /// Minimum time without a heartbeat before an election; measured latency is added (default: 700)
     #[arg(long, value_name = "MS")]
     election_timeout_min_ms: Option<u64>,
-    /// Maximum time without a heartbeat before an election; 7 heartbeat periods are good (default: 700)
+    /// Maximum time without a heartbeat before an election; measured latency is added (default: 850)
     #[arg(long, value_name = "MS")]
     election_timeout_max_ms: Option<u64>,
     #[cfg(any(debug_assertions, feature = "faults"))]
@@ -192,7 +193,14 @@ impl ServerArgs {
             None => known_host(&self.data_dir)
                 .unwrap_or_else(|| own_address(self.join.first().map(String::as_str)).to_string()),
         };
-        let mut config = ServerConfig {
+        let timings = Timings::with_overrides(
+            self.heartbeat_period_ms,
+            self.election_timeout_min_ms,
+            self.election_timeout_max_ms,
+        );
+        let timings = timings
+            .map_err(|error| Failure::new(Exit::Usage, error).help("leave the timer flags out: the defaults adapt"))?;
+        Ok(ServerConfig {
             name: self
                 .name
                 .map_or_else(|| default_name(Daemon::Server, &self.data_dir), Ok)?,
@@ -206,7 +214,7 @@ impl ServerArgs {
             }),
             advertise_host,
             subject_alt_names: self.tls_san,
-            timings: Default::default(),
+            timings,
             settings,
             recent_log: crate::logging::RECENT.clone(),
             leader: LeaderSettings {
@@ -219,12 +227,7 @@ impl ServerArgs {
             switcher: Default::default(),
             #[cfg(any(debug_assertions, feature = "faults"))]
             faults: self.faults.options(),
-        };
-        let timings = &mut config.timings;
-        timings.heartbeat_period_ms = self.heartbeat_period_ms.unwrap_or(timings.heartbeat_period_ms);
-        timings.election_timeout_min_ms = self.election_timeout_min_ms.unwrap_or(timings.election_timeout_min_ms);
-        timings.election_timeout_max_ms = self.election_timeout_max_ms.unwrap_or(timings.election_timeout_max_ms);
-        Ok(config)
+        })
     }
 
     /// Checks the flags that are settings of the cluster.

@@ -97,8 +97,8 @@ pub const RECOVERY_RECORD_ATTEMPTS_MAX: usize = 8;
 /// Maximum number of cluster keys that a server keeps. All must fit into the header of a backup.
 pub const CLUSTER_KEYS_MAX: usize = 512;
 
-/// Time limit for a server to store a new cluster key.
-pub const CLUSTER_KEY_SEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for a server to store a new cluster key, which takes several fsyncs.
+pub const CLUSTER_KEY_SEND_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum number of expired certificates of people that are removed from their record when one is added.
 pub const EXPIRED_CERTIFICATES_REMOVED: usize = 100;
@@ -782,6 +782,9 @@ pub const LOCAL_RESET_STREAMS_MAX: usize = 1_024;
 /// Time limit for open requests at shutdown.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 
+/// Time for requests and responses that are on their way when a server stops.
+pub const SHUTDOWN_DRAIN: Duration = Duration::from_millis(300);
+
 /// Pause after a failed `accept`, for example without free file descriptors.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -1168,9 +1171,6 @@ pub const UPGRADE_STALL: Duration = Duration::from_secs(15);
 
 /// Time for agents to connect again after a step, before an upgrade ends without them.
 pub const UPGRADE_ABSENT_NODES_WAIT: Duration = Duration::from_secs(30);
-
-/// Time for requests and responses that are on their way when a server stops for an upgrade.
-pub const UPGRADE_DRAIN: Duration = Duration::from_millis(300);
 
 /// Longest name, version or hash that an agent can report about its program, in bytes.
 pub const PROGRAM_NAME_MAX_BYTES: usize = 64;

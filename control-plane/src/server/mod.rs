@@ -46,7 +46,10 @@ use trireme_apiserver::{
 };
 use trireme_auth::{AuthenticationConfig, Authenticators, audit::AuditLog};
 use trireme_base::{
-    environment::Environment, limits::READINESS_LAG, recent_log::RecentLog, settings::ClusterSettings,
+    environment::Environment,
+    limits::{READINESS_LAG, SHUTDOWN_DRAIN, SHUTDOWN_GRACE},
+    recent_log::RecentLog,
+    settings::ClusterSettings,
     threads::LoopThread,
 };
 use trireme_client::{Switcher, token::Token};
@@ -206,7 +209,9 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     if let Err(error) = server_dir.note_replica() {
         tracing::warn!(%error, "cannot record that this server has a replica");
     }
-    let stop = shutdown.child_token();
+    // Not a child of `shutdown`: both ports stay open until the leadership is transferred.
+    let stop = CancellationToken::new();
+    let _stop_on_error = stop.clone().drop_guard();
     let mut tasks = JoinSet::new();
 
     let peer_listener = on_consensus(&store, BoundListener::bind(config.peer_listen)).await?;
@@ -283,11 +288,11 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     );
 
     let outcome = tokio::select! {
-        () = shutdown.cancelled() => Ok(()),
-        () = config.switcher.leaving() => {
+        _ = shutdown.run_until_cancelled(config.switcher.leaving()) => {
+            store.step_down().await;
             // Clients go to other servers, while their open requests still have the store.
             stop_clients.cancel();
-            upgrade::drain(&server).await;
+            drain(&server).await;
             Ok(())
         }
         Some(ended) = tasks.join_next() => match ended {
@@ -315,6 +320,16 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
             outcome
         }
     }
+}
+
+/// Waits for the open requests, after the ports for clients were closed. Watches do not count, because they never end.
+async fn drain(server: &Server) {
+    tokio::time::sleep(SHUTDOWN_DRAIN).await;
+    let unanswered = &server.requests.unanswered;
+    unanswered.close();
+    // The connections are closed after this time.
+    let _ = tokio::time::timeout(SHUTDOWN_GRACE, unanswered.wait()).await;
+    tokio::time::sleep(SHUTDOWN_DRAIN).await;
 }
 
 async fn open_store(

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
-use trireme_base::limits;
 use trireme_client::Switcher;
 use trireme_cluster::upgrade::Upgrader;
 use trireme_kv::metrics::Page;
@@ -33,16 +32,6 @@ pub(super) fn spawn(
     let task = upgrader.clone().run();
     tasks.spawn(trireme_task::boxed(async move { match task.await {} }));
     upgrader
-}
-
-/// Waits for the open requests, after the ports for clients were closed. Watches do not count, because they never end.
-pub(super) async fn drain(server: &Server) {
-    tokio::time::sleep(limits::UPGRADE_DRAIN).await;
-    let unanswered = &server.requests.unanswered;
-    unanswered.close();
-    // The connections are closed after this time.
-    let _ = tokio::time::timeout(limits::SHUTDOWN_GRACE, unanswered.wait()).await;
-    tokio::time::sleep(limits::UPGRADE_DRAIN).await;
 }
 
 /// Adds the cluster version to the metrics.

@@ -1,13 +1,15 @@
-//! Limits and defaults of the store, with their units. They are defined nowhere else.
+//! Limits and defaults of the store, with their units.
+//!
+//! A timeout that contains an fsync or a round trip is the value for fast hardware. The store adds the latency that it measures.
 
 use std::time::Duration;
 
 /// Raft heartbeat period, in milliseconds.
 pub const HEARTBEAT_PERIOD_MS: u64 = 100;
 /// Shortest time without a heartbeat after which a server starts an election, in milliseconds.
-pub const ELECTION_TIMEOUT_MIN_MS: u64 = 400;
+pub const ELECTION_TIMEOUT_MIN_MS: u64 = 700;
 /// Longest such time, in milliseconds.
-pub const ELECTION_TIMEOUT_MAX_MS: u64 = 700;
+pub const ELECTION_TIMEOUT_MAX_MS: u64 = 850;
 /// Maximum number of threads of the consensus runtime. It has one thread for two processors. On small machines, more
 /// threads cost more for wake-ups than they gain.
 pub const CONSENSUS_THREADS_MAX: usize = 2;
@@ -22,7 +24,7 @@ pub const LOG_PAGE_BYTES: usize = 4 << 10;
 pub const LOG_LOCK_WAIT: Duration = Duration::from_secs(2);
 /// Buffer that the log's writer keeps between batches, in bytes.
 pub const LOG_WRITE_BUFFER_KEPT_BYTES: usize = 1 << 20;
-/// Idle time after which the log marks its last batch as complete.
+/// Idle time after which the log marks its last batch as complete, on a fast disk.
 pub const LOG_MARK_AFTER: Duration = Duration::from_millis(100);
 /// Size of the cache of the newest log entries, for replication and apply, in bytes.
 pub const LOG_TAIL_CACHE_BYTES: usize = 4 << 20;
@@ -160,8 +162,6 @@ pub const RELAY_PERIOD: Duration = Duration::from_secs(5);
 pub const RELAY_PROBE_PAUSE: Duration = Duration::from_millis(100);
 /// Padding of such a probe. It fills a jumbo frame, so a link that drops only large packets does not pass.
 pub const RELAY_PROBE_PADDING_BYTES: usize = 10 * 1024;
-/// Time that a request in flight waits for a leader that became unreachable.
-pub const LINK_LOST_GRACE: Duration = Duration::from_secs(5);
 /// Time that a result from another server waits for the local replica, which the leader may not reach either.
 pub const RELAY_CATCH_UP: Duration = Duration::from_secs(1);
 /// Pause before a retry after a server replied that it is not the leader.
@@ -170,18 +170,12 @@ pub const LEADER_RETRY_PAUSE: Duration = Duration::from_millis(20);
 pub const APPEND_TIMEOUT: Duration = Duration::from_millis(2_000);
 /// Speed of the slowest link on which replication must make progress, in bytes per second.
 pub const LINK_MIN_BYTES_PER_S: usize = 32 << 10;
-/// Number of consecutive heartbeat timeouts after which the connection is replaced.
-pub const HEARTBEAT_TIMEOUTS_BEFORE_RECONNECT: u32 = 5;
 /// Timeout for a membership change.
 pub const MEMBERSHIP_DEADLINE: Duration = Duration::from_secs(30);
 /// Maximum length of a server's name or address in bytes: a DNS name with a port fits.
 pub const MEMBER_TEXT_BYTES_MAX: usize = 512;
 /// Maximum number of servers in a cluster, including learners.
 pub const MEMBERS_MAX: usize = 64;
-/// Longest round trip to a learner that may be promoted, in percent of the heartbeat period. A heartbeat times out at 75.
-pub const ROUND_TRIP_MAX_PERCENT: u64 = 65;
-/// Minimum number of attempts to measure that round trip. The first one can include a handshake.
-pub const ROUND_TRIP_ATTEMPTS: u32 = 5;
 /// Maximum lag, in log entries, of a server that has caught up after a snapshot.
 pub const CAUGHT_UP_LAG_ENTRIES: u64 = 1_000;
 
@@ -232,7 +226,7 @@ pub const HISTORY_SAMPLES_MAX: usize = 4_096;
 pub const CONTACT_PERIOD: Duration = Duration::from_secs(1);
 /// Interval at which a server asks the others whether it is still a member.
 pub const BELONGING_PERIOD: Duration = Duration::from_secs(10);
-/// Number of longest election timeouts without contact after which a replica counts as outdated.
+/// Number of shortest election timeouts without contact after which a replica counts as outdated.
 pub const CONTACT_ELECTIONS: u32 = 4;
 /// Gain of the wall clock on the monotonic clock from which on the machine counts as having been suspended.
 pub const SUSPENSION_MIN: Duration = Duration::from_secs(1);

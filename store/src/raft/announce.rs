@@ -100,7 +100,12 @@ async fn tell(node: &Node, member: &Member) -> bool {
     let change = Change::Update(node.config.server_id, node.config.node.clone());
     let mut request = change_to_wire(&change);
     request.pass_on = true;
-    match tokio::time::timeout(limits::APPEND_TIMEOUT, pick.client.change_members(request)).await {
+    match tokio::time::timeout(
+        node.timeout(limits::APPEND_TIMEOUT),
+        pick.client.change_members(request),
+    )
+    .await
+    {
         Ok(Ok(answer)) => matches!(answer.into_inner().outcome, Some(WireOutcome::ServerId(_))),
         Ok(Err(_)) | Err(_) => {
             node.pool.discard(member.id, Purpose::Forward, &pick);

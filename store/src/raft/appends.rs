@@ -9,7 +9,6 @@
 //! cannot start another pipeline while the requests are being read.
 
 use std::collections::VecDeque;
-use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,8 +31,8 @@ pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<T
 
 /// Opens the streaming call to a follower.
 pub(super) trait AppendTransport: Send {
-    /// Opens a call within `timeout`.
-    fn open(&mut self, timeout: Duration) -> impl Future<Output = Result<Call, CallError>> + Send;
+    /// Starts a call. A failure to connect is its first response.
+    fn open(&mut self) -> Result<Call, CallError>;
 
     /// Converts the error of a failed call for openraft. The connection must not be used again.
     fn failed(&mut self, error: CallError) -> RPCError<TypeConfig>;
@@ -74,7 +73,7 @@ impl Span {
 ///
 /// A timeout discards what was transferred, so an append that gets too little time is sent again for ever. The pings of
 /// HTTP/2 find a dead connection earlier.
-fn transfer_time(records: &[Bytes]) -> Duration {
+pub(super) fn transfer_time(records: &[Bytes]) -> Duration {
     let bytes: usize = records.iter().map(Bytes::len).sum();
     Duration::from_secs((bytes / limits::LINK_MIN_BYTES_PER_S) as u64)
 }
@@ -132,7 +131,7 @@ where
     async fn next(&mut self) -> Option<AppendResult> {
         loop {
             let failure = match self.event().await? {
-                Event::Request(request) => match self.send(request).await {
+                Event::Request(request) => match self.send(request) {
                     Ok(()) => continue,
                     Err(failure) => failure,
                 },
@@ -178,12 +177,12 @@ where
         })
     }
 
-    async fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), CallError> {
+    fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), CallError> {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let call = match &mut self.call {
             Some(call) => call,
-            None => self.call.insert(self.carrier.open(self.timeout).await?),
+            None => self.call.insert(self.carrier.open()?),
         };
         let message = network::append_request(request);
         let timeout = self.timeout + transfer_time(&message.entries);
@@ -265,7 +264,7 @@ mod tests {
     }
 
     impl AppendTransport for TestTransport {
-        async fn open(&mut self, _: Duration) -> Result<Call, CallError> {
+        fn open(&mut self) -> Result<Call, CallError> {
             let (sender, messages) = mpsc::channel(MOST);
             let (answers, mut answered) = mpsc::unbounded_channel();
             *self.0.lock().unwrap() = Some(Follower { messages, answers });

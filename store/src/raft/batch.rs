@@ -157,24 +157,14 @@ async fn attempts(
     deadline: Instant,
     permit: OwnedSemaphorePermit,
 ) -> Result<Vec<ProposalOutcome>, ProposalOutcome> {
-    let Some(route) = node.route_to_leader() else {
+    let Some(mut route) = node.route_to_leader() else {
         return Err(ProposalOutcome::NotAccepted("no leader is known".into()));
     };
     let mut attempts = if route.leader == node.config.server_id {
         let commands = commands.into_iter().map(|(_, command)| command).collect();
-        node.propose_all(commands, deadline).await
+        node.propose_all(commands, None, deadline).await
     } else {
-        let called = async {
-            tokio::select! {
-                called = forward::call(node, &route, commands, request_ids, deadline) => called,
-                () = node.routes.broken(&route) => {
-                    Err(ProposalOutcome::Unknown("lost the connection to the leader while the write was in progress".into()))
-                }
-            }
-        };
-        node.await_outcome(called, deadline)
-            .await
-            .unwrap_or_else(|what| Err(ProposalOutcome::Unknown(what)))?
+        forward::propose(node, &mut route, commands, request_ids, deadline).await?
     };
     // Consensus has finished this batch. The next one may start while this one waits for the replica.
     drop(permit);
@@ -186,7 +176,7 @@ async fn attempts(
         return Ok(attempts);
     };
     let patience = if route.pass_on {
-        deadline.min(Instant::now() + limits::RELAY_CATCH_UP)
+        deadline.min(Instant::now() + node.timeout(limits::RELAY_CATCH_UP))
     } else {
         deadline
     };

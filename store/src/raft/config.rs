@@ -1,8 +1,9 @@
 //! Configuration of a store, and its translation for openraft.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use openraft::{Config, ConfigError, SnapshotPolicy};
+use openraft::{Config, ConfigError, SnapshotPolicy, StepDownPolicy};
 use trireme_engine::faults::Faults;
 use trireme_kv::limits;
 use trireme_kv::retention::Retention;
@@ -71,32 +72,20 @@ impl StoreConfig {
         snapshots_dir(&self.data_dir)
     }
 
-    /// Configuration of openraft.
-    ///
-    /// A follower of openraft waits for the leader's lease, which is as long as its longest election timeout, and then
-    /// for its election timeout. To keep the total between our two timeouts, its longest timeout is half of ours.
+    /// Configuration of openraft. Its timers are off; see [`election`](super::election).
     pub(crate) fn raft_config(&self) -> Result<Config, ConfigError> {
-        let Timings {
-            heartbeat_period_ms,
-            election_timeout_min_ms,
-            election_timeout_max_ms,
-        } = self.timings;
-        let lease_ms = election_timeout_max_ms / 2;
-        let timeout_min_ms = election_timeout_min_ms
-            .saturating_sub(lease_ms)
-            .max(heartbeat_period_ms + heartbeat_period_ms / 2);
         let sizes = &self.sizes;
         Config {
             cluster_name: self.cluster_id.clone(),
-            heartbeat_interval: heartbeat_period_ms,
-            election_timeout_min: timeout_min_ms,
-            election_timeout_max: lease_ms,
-            enable_pre_vote: Some(true),
+            enable_tick: false,
+            removed_leader_step_down: StepDownPolicy::Never,
+            // These still bound RPCs, so they exceed all of our own timeouts.
+            heartbeat_interval: 60_000,
+            election_timeout_min: 61_000,
+            election_timeout_max: 62_000,
             // A restarted leader must be elected again, because its state may lag behind its log.
             enable_leader_restore: Some(false),
             allow_log_reversion: Some(false),
-            // Otherwise an old leader that reaches one server could keep a connected majority from electing a new one.
-            quorum_loss_probe_interval: Some(4 * lease_ms),
             install_snapshot_timeout: millis(limits::SNAPSHOT_TIMEOUT),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(sizes.snapshot_log_entries),
             max_in_snapshot_log_to_keep: sizes.log_keep_entries,
@@ -125,19 +114,62 @@ pub(crate) fn snapshots_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("snapshots")
 }
 
-fn millis(duration: std::time::Duration) -> u64 {
+fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).expect("our durations are short")
 }
 
-/// Timers of consensus.
+/// Timers of consensus on fast hardware. Measured round-trip and fsync times extend the election timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timings {
     /// Heartbeat period in milliseconds.
     pub heartbeat_period_ms: u64,
     /// Shortest time without a heartbeat after which a server starts an election, in milliseconds.
     pub election_timeout_min_ms: u64,
-    /// Longest such time, in milliseconds. More than three heartbeat periods.
+    /// Longest such time, in milliseconds.
     pub election_timeout_max_ms: u64,
+}
+
+impl Timings {
+    /// Completes the given timers, in milliseconds. The others keep the proportions of the defaults.
+    ///
+    /// # Errors
+    /// A message if the timers contradict each other, or exceed an hour.
+    pub fn with_overrides(heartbeat: Option<u64>, min: Option<u64>, max: Option<u64>) -> Result<Self, String> {
+        let (default_min, default_max) = (limits::ELECTION_TIMEOUT_MIN_MS, limits::ELECTION_TIMEOUT_MAX_MS);
+        let periods = default_min / limits::HEARTBEAT_PERIOD_MS;
+        let min = min
+            .or(max.map(|max| max.saturating_mul(default_min) / default_max))
+            .or(heartbeat.map(|period| period.saturating_mul(periods)))
+            .unwrap_or(default_min);
+        let max = max.unwrap_or(min.saturating_mul(default_max) / default_min);
+        let heartbeat = heartbeat.unwrap_or(limits::HEARTBEAT_PERIOD_MS.min(min / periods));
+        if heartbeat == 0 || heartbeat > min / 2 || min >= max || max > 3_600_000 {
+            return Err(format!(
+                "a heartbeat period of {heartbeat} ms and election timeouts of {min} to {max} ms do not work: the period \
+                 must be positive, the minimum at least two periods, and the maximum above it and at most an hour"
+            ));
+        }
+        Ok(Self {
+            heartbeat_period_ms: heartbeat,
+            election_timeout_min_ms: min,
+            election_timeout_max_ms: max,
+        })
+    }
+
+    pub(crate) fn heartbeat_period(self) -> Duration {
+        Duration::from_millis(self.heartbeat_period_ms)
+    }
+
+    pub(crate) fn election_timeout_min(self) -> Duration {
+        Duration::from_millis(self.election_timeout_min_ms)
+    }
+
+    pub(crate) fn election_timeout_spread(self) -> Duration {
+        Duration::from_millis(
+            self.election_timeout_max_ms
+                .saturating_sub(self.election_timeout_min_ms),
+        )
+    }
 }
 
 impl Default for Timings {
@@ -185,22 +217,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_silence_before_an_election_lies_between_the_two_timeouts() {
-        let mut config = StoreConfig::new("/nowhere", "c", 1, MemberNode::default());
-        for (min, max) in [(500, 1_000), (2_000, 4_000), (1_000, 10_000)] {
-            config.timings = Timings {
-                heartbeat_period_ms: 100,
-                election_timeout_min_ms: min,
-                election_timeout_max_ms: max,
-            };
-            let raft = config.raft_config().unwrap();
-            let lease = raft.election_timeout_max;
-            assert!(lease + raft.election_timeout_min >= min, "{min}..{max}");
-            assert!(lease + raft.election_timeout_max <= max, "{min}..{max}");
-            assert_eq!(raft.enable_pre_vote, Some(true));
-            assert_eq!(raft.enable_leader_restore, Some(false));
+    fn one_override_is_enough() {
+        for (heartbeat, min, max, expected) in [
+            (None, None, None, Some((100, 700, 850))),
+            (Some(200), None, None, Some((200, 1_400, 1_700))),
+            (None, Some(7_000), None, Some((100, 7_000, 8_500))),
+            (None, None, Some(425), Some((50, 350, 425))),
+            (Some(300), Some(1_200), Some(2_100), Some((300, 1_200, 2_100))),
+            (Some(0), None, None, None),
+            (Some(600), Some(700), None, None),
+            (None, Some(900), Some(800), None),
+            (Some(u64::MAX), None, None, None),
+        ] {
+            let timings = Timings::with_overrides(heartbeat, min, max).ok();
+            let found = timings.map(|t| {
+                (
+                    t.heartbeat_period_ms,
+                    t.election_timeout_min_ms,
+                    t.election_timeout_max_ms,
+                )
+            });
+            assert_eq!(found, expected);
         }
-        config.timings.heartbeat_period_ms = 6_000;
-        assert!(config.raft_config().is_err());
     }
 }

@@ -45,8 +45,8 @@ pub(crate) async fn run(node: Arc<Node>, stop: CancellationToken) {
 }
 
 async fn keep_probing(node: &Node) -> Infallible {
-    let grace = Duration::from_millis(node.config.timings.election_timeout_max_ms) * limits::CONTACT_ELECTIONS;
     loop {
+        let grace = node.timeout(node.config.timings.election_timeout_min() * limits::CONTACT_ELECTIONS);
         // The grace counts from the start of a probe, so the period does, too.
         let next_at = Instant::now() + limits::CONTACT_PERIOD.min(grace / 2);
         let freshness = probe(node, grace).await;
@@ -117,7 +117,7 @@ async fn ask_over(node: &Node, mut client: PeerClient<Channel>) -> Option<Belong
         last_index: node.log.last_index(),
         cluster_id: node.config.cluster_id.clone(),
     };
-    match tokio::time::timeout(limits::CONDITION_TIMEOUT, client.belongs(request)).await {
+    match tokio::time::timeout(node.timeout(limits::CONDITION_TIMEOUT), client.belongs(request)).await {
         Ok(Ok(answer)) => Some(answer.get_ref().belonging()),
         Ok(Err(_)) | Err(_) => None,
     }

@@ -233,6 +233,7 @@ pub fn peer_message_seeds() -> Vec<Vec<u8>> {
                 timeout_ms: 10_000,
                 priority_levels: vec![proto::ProposalLevel::Bulk.into()],
                 pass_on: false,
+                id: Some(proto::BatchId::default()),
             }
             .encode_to_vec()
         }),
@@ -335,6 +336,7 @@ fn propose_response_seed() -> Vec<u8> {
     ];
     let results = outcomes.map(|outcome| proto::ProposeResult { outcome: Some(outcome) });
     proto::ProposeResponse {
+        deduplicated: true,
         results: results.into(),
     }
     .encode_to_vec()

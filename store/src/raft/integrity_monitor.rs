@@ -84,7 +84,7 @@ impl Node {
     pub(crate) async fn ask_condition(&self, member: &Member) -> Option<proto::ConditionResponse> {
         let mut pick = self.pool.get(member.id, &member.peer_address, Purpose::Forward).ok()?;
         let asked = pick.client.condition(proto::ConditionRequest {});
-        match tokio::time::timeout(limits::CONDITION_TIMEOUT, asked).await {
+        match tokio::time::timeout(self.timeout(limits::CONDITION_TIMEOUT), asked).await {
             Ok(Ok(answer)) => Some(answer.into_inner()).filter(|answer| answer.server_id == member.id),
             // Forwarded requests share this connection and handle its errors.
             Ok(Err(_)) | Err(_) => None,
@@ -100,7 +100,7 @@ impl Node {
             return;
         };
         // The next round repeats this if the message is lost.
-        let _ = tokio::time::timeout(limits::CONDITION_TIMEOUT, pick.client.quarantine(request)).await;
+        let _ = tokio::time::timeout(self.timeout(limits::CONDITION_TIMEOUT), pick.client.quarantine(request)).await;
     }
 }
 

@@ -116,7 +116,7 @@ impl Node {
     pub(crate) async fn ask_about_lease(&self, id: i64, question: LeaseQuestion) -> Result<Option<LeaseTime>, KvError> {
         let start = Instant::now();
         let mut why = "no leader is known".to_owned();
-        while start.elapsed() < limits::READ_DEADLINE {
+        while start.elapsed() < self.timeout(limits::READ_DEADLINE) {
             if let Some(stopped) = self.stopped() {
                 return Err(stopped);
             }
@@ -154,7 +154,7 @@ impl Node {
                 }
             }
         };
-        match tokio::time::timeout(limits::READ_DEADLINE, answer).await {
+        match tokio::time::timeout(self.timeout(limits::READ_DEADLINE), answer).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(NotDone(reason))) => Err(reason),
             Err(_) => Err("the lease's revocation is under way, and does not end".into()),
@@ -183,9 +183,7 @@ impl Node {
         let answer = tokio::select! {
             answer = answer => answer.map(Response::into_inner),
             _ = deposed => return Err("the leader changed".into()),
-            // The caller repeats the request through another server.
-            () = self.routes.broken(route) => return Err("the leader cannot be reached".into()),
-            () = tokio::time::sleep(limits::READ_DEADLINE) => {
+            () = tokio::time::sleep(self.timeout(limits::READ_DEADLINE)) => {
                 return Err(format!("server {server} did not answer in time"));
             }
         };

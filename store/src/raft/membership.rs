@@ -101,7 +101,7 @@ enum LeaderError {
 impl Node {
     /// Executes a change through the leader. Returns the server id that it concerns.
     pub(crate) async fn change_members(&self, change: Change) -> Result<u64, MembershipError> {
-        let deadline = Instant::now() + limits::MEMBERSHIP_DEADLINE;
+        let deadline = Instant::now() + self.timeout(limits::MEMBERSHIP_DEADLINE);
         let mut why = "no leader is known".to_owned();
         let removed = match change {
             Change::Remove(id) if self.view().member(id).is_some() => Some(id),
@@ -171,7 +171,7 @@ impl Node {
 
     /// Handles a request of another server, as the leader or, with `pass_on`, by relaying it to the leader.
     pub(crate) async fn change_for_peer(&self, change: Change, pass_on: bool) -> proto::ChangeMembersResponse {
-        let deadline = Instant::now() + limits::MEMBERSHIP_DEADLINE;
+        let deadline = Instant::now() + self.timeout(limits::MEMBERSHIP_DEADLINE);
         let changed = match self.route_of_another(pass_on) {
             Some(route) => self.ask_for_change(&route, &change, deadline).await,
             None => tokio::time::timeout_at(deadline, self.change_as_leader(&change))
@@ -248,13 +248,12 @@ impl Node {
             Change::Promote(id) | Change::PromoteReady(id) => match view.member(*id) {
                 None => Err(LeaderError::NotAMember(*id)),
                 Some(member) if member.voter => Ok(*id),
-                Some(member) => {
+                Some(_) => {
                     let patience = match change {
                         Change::PromoteReady(_) => Duration::ZERO,
                         _ => limits::MEMBERSHIP_DEADLINE,
                     };
                     self.wait_until_caught_up(*id, patience).await?;
-                    self.wait_until_near(member, patience).await?;
                     self.commit_change(*id, ChangeMembers::AddVoterIds(BTreeSet::from([*id])))
                         .await
                 }
@@ -306,7 +305,7 @@ impl Node {
             .iter()
             .filter(|member| member.voter && member.id != removed)
             .collect();
-        let deadline = Instant::now() + limits::VOTER_SILENCE_MAX;
+        let deadline = Instant::now() + self.timeout(limits::VOTER_SILENCE_MAX);
         loop {
             // The voters are polled now, because one of them may have died since its last message.
             let asked = rest
@@ -330,28 +329,6 @@ impl Node {
             }
             self.pause(limits::LEADER_RETRY_PAUSE).await;
         }
-    }
-
-    /// Waits until the learner responds in time for a heartbeat. openraft discards a later response, so such a voter would
-    /// never confirm the leader.
-    async fn wait_until_near(&self, learner: &Member, patience: Duration) -> Result<(), LeaderError> {
-        let most_ms = self.config.timings.heartbeat_period_ms * limits::ROUND_TRIP_MAX_PERCENT / 100;
-        let deadline = Instant::now() + patience;
-        for attempt in 1.. {
-            let asked = tokio::time::timeout(Duration::from_millis(most_ms), self.ask_condition(learner));
-            if matches!(asked.await, Ok(Some(_))) {
-                return Ok(());
-            }
-            if attempt >= limits::ROUND_TRIP_ATTEMPTS && Instant::now() >= deadline {
-                break;
-            }
-            self.pause(limits::LEADER_RETRY_PAUSE).await;
-        }
-        Err(LeaderError::Refused(format!(
-            "server {} does not respond to the leader within {most_ms} ms; if the servers are far apart, give all of them a \
-             longer --heartbeat-period-ms and longer election timeouts",
-            learner.id
-        )))
     }
 
     async fn takes_part_now(&self, member: &Member) -> bool {
@@ -389,7 +366,7 @@ impl Node {
                     matched.is_some_and(|log_id| Some(log_id.index) >= end)
                 })
             };
-            let round = Duration::from_millis(self.config.timings.election_timeout_max_ms);
+            let round = self.timeout(self.config.timings.election_timeout_min());
             let round = self.raft.wait(Some(round));
             match round.metrics(has_all, "a learner catches up").await {
                 Ok(metrics) if metrics.replication.is_some() => return Ok(()),
@@ -410,23 +387,10 @@ impl Node {
         if to == self.config.server_id {
             return Ok(to);
         }
-        let stopped = |error: String| LeaderError::NotLeader(error);
-        self.raft
-            .trigger()
-            .transfer_leader(to)
-            .await
-            .map_err(|error| stopped(error.to_string()))?;
-        let mut cluster = self.views.cluster.clone();
-        let moved = cluster.wait_for(|view| view.leader.is_some_and(|leader| leader != self.config.server_id));
-        match tokio::time::timeout(limits::LEADER_WAIT, moved).await {
-            Ok(Ok(view)) if view.leader == Some(to) => Ok(to),
-            Ok(Ok(view)) => Err(LeaderError::Refused(format!(
-                "server {} has become the leader instead",
-                view.leader.unwrap_or(0)
-            ))),
-            Ok(Err(_)) => Err(stopped("this server is stopping".into())),
-            Err(_) => Err(LeaderError::Refused(format!(
-                "server {to} did not become the leader in time"
+        match self.transfer_leadership(to).await.map_err(LeaderError::Refused)? {
+            leader if leader == to => Ok(to),
+            other => Err(LeaderError::Refused(format!(
+                "server {other} has become the leader instead"
             ))),
         }
     }

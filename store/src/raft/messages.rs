@@ -6,12 +6,15 @@ use openraft::errors::{
 
 use super::types::TypeConfig;
 
+/// Reason why a leader that is cut off rejects requests.
+pub(super) const NO_MAJORITY: &str = "this server has lost contact with the majority";
+
 /// Reason why this server does not act as the leader.
 pub(super) fn not_leading(reason: ForwardReason) -> &'static str {
     match reason {
         ForwardReason::NotLeader => "this server is not the leader",
         ForwardReason::LeadershipTransfer => "this server is transferring its leadership",
-        ForwardReason::LeaseExpired => "this server has lost contact with the majority",
+        ForwardReason::LeaseExpired => NO_MAJORITY,
     }
 }
 

@@ -141,6 +141,7 @@ impl Collect for ReplicaMetrics {
         // The node owns the registry, so a missing node is shutting down.
         let Some(node) = self.0.upgrade() else { return };
         consensus(&node, page);
+        latency(&node, page);
         state(&node, page);
         log(&node, page);
         flow_control(&node, page);
@@ -208,6 +209,30 @@ fn consensus(node: &Node, page: &mut Page) {
         "trireme_store_proposals_in_flight_bytes",
         "Size of the writes in flight, as their limit counts it.",
         (taken * limits::PROPOSAL_MIN_BYTES) as f64,
+    );
+}
+
+fn latency(node: &Node, page: &mut Page) {
+    let members = node.view().members;
+    let round_trips = members.iter().filter_map(|member| {
+        let round_trip = node.heartbeats.round_trips(member.id)?.estimate();
+        Some((member.name.as_str(), round_trip.as_secs_f64()))
+    });
+    page.gauges(
+        "trireme_store_peer_round_trip_seconds",
+        "Round-trip time to each server that answers heartbeats.",
+        "peer",
+        round_trips,
+    );
+    page.gauge(
+        "trireme_store_slow_disk",
+        "1 if most recent fsyncs of the log took 100 ms or more.",
+        f64::from(u8::from(node.log.counters().recent_syncs().slow().is_some())),
+    );
+    page.gauge(
+        "trireme_store_raft_election_timeout_seconds",
+        "Time without a heartbeat after which this server gives up its leader.",
+        node.leader_timeout().as_secs_f64(),
     );
 }
 

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
@@ -26,6 +26,7 @@ use trireme_proto::peer::v1::append_response::Outcome;
 use trireme_proto::peer::v1::install_snapshot_request::Part;
 
 use super::appends::{AppendPipeline, AppendResult, AppendTransport, Call};
+use super::heartbeat::Heartbeats;
 use super::metrics::SnapshotMetrics;
 use super::pool::{PeerPool, PooledClient, Purpose};
 use super::renewals::RenewingLeases;
@@ -36,6 +37,10 @@ use super::{planted, record};
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
+/// Timeout for a vote. It is long, because a late vote is as good as an early one, and the voter's disk may not have
+/// been measured yet.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Creates a [`Network`] for each follower.
 pub(crate) struct NetworkFactory {
     pub(crate) own_id: u64,
@@ -43,6 +48,7 @@ pub(crate) struct NetworkFactory {
     pub(crate) snapshot_metrics: Arc<SnapshotMetrics>,
     pub(crate) faults: Faults,
     pub(crate) renewing: Arc<RenewingLeases>,
+    pub(crate) heartbeats: Arc<Heartbeats>,
 }
 
 impl NetworkFactory {
@@ -54,11 +60,13 @@ impl NetworkFactory {
                 address: node.peer_address.clone(),
                 pool: self.pool.clone(),
                 renewing: self.renewing.clone(),
-                timeouts: 0,
+                heartbeats: self.heartbeats.clone(),
             },
             purpose,
             snapshot_metrics: self.snapshot_metrics.clone(),
             early: planted::EarlyAcknowledger::new(self.faults),
+            faults: self.faults,
+            skipped_index: None,
         }
     }
 }
@@ -86,6 +94,9 @@ pub(crate) struct Network {
     purpose: Purpose,
     snapshot_metrics: Arc<SnapshotMetrics>,
     early: planted::EarlyAcknowledger,
+    faults: Faults,
+    /// Position of the last probe that was answered without sending it.
+    skipped_index: Option<u64>,
 }
 
 /// Remote server.
@@ -96,8 +107,7 @@ pub(crate) struct Peer {
     address: String,
     pool: Arc<PeerPool>,
     renewing: Arc<RenewingLeases>,
-    /// Number of consecutive timeouts.
-    timeouts: u32,
+    heartbeats: Arc<Heartbeats>,
 }
 
 /// Error of a call.
@@ -107,16 +117,6 @@ pub(super) enum CallError {
 }
 
 impl Peer {
-    /// Makes a call within `timeout`.
-    async fn call<T, F, Fut>(&mut self, purpose: Purpose, timeout: Duration, call: F) -> Result<T, CallError>
-    where
-        F: FnOnce(proto::peer_client::PeerClient<Channel>) -> Fut,
-        Fut: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
-    {
-        let pick = self.pick(purpose)?;
-        self.call_on(&pick, purpose, timeout, call).await
-    }
-
     /// Returns the connection for a purpose.
     pub(super) fn pick(&self, purpose: Purpose) -> Result<PooledClient, CallError> {
         self.pool
@@ -129,41 +129,31 @@ impl Peer {
         self.pool.discard(self.target, purpose, pick);
     }
 
-    /// Makes a call over a connection within `timeout`, and closes the connection after an error.
-    pub(super) async fn call_on<T, F, Fut>(
-        &mut self,
-        pick: &PooledClient,
-        purpose: Purpose,
-        timeout: Duration,
-        call: F,
-    ) -> Result<T, CallError>
+    /// Makes a call within `timeout`, and closes the connection after an error.
+    async fn call<T, F, Fut>(&mut self, purpose: Purpose, timeout: Duration, call: F) -> Result<T, CallError>
     where
         F: FnOnce(proto::peer_client::PeerClient<Channel>) -> Fut,
         Fut: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
+        let pick = &self.pick(purpose)?;
         match tokio::time::timeout(timeout, call(pick.client.clone())).await {
-            Ok(Ok(response)) => {
-                self.timeouts = 0;
-                Ok(response.into_inner())
-            }
+            Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => {
                 self.discard(purpose, pick);
                 Err(CallError::Failed(status.to_string()))
             }
             Err(_) => {
-                self.note_timeout(purpose, pick);
+                // Heartbeats tell better whether their connection works.
+                if purpose != Purpose::Heartbeat {
+                    self.discard(purpose, pick);
+                }
                 Err(CallError::Timeout(timeout))
             }
         }
     }
 
-    /// Counts timeouts. One slow response means a busy server; several in a row mean a dead connection.
-    fn note_timeout(&mut self, purpose: Purpose, pick: &PooledClient) {
-        self.timeouts += 1;
-        if self.timeouts >= limits::HEARTBEAT_TIMEOUTS_BEFORE_RECONNECT || purpose == Purpose::Append {
-            self.timeouts = 0;
-            self.discard(purpose, pick);
-        }
+    fn timeout(&self, base: Duration) -> Duration {
+        self.heartbeats.latency().timeout(base)
     }
 
     pub(super) fn rpc_error(&self, action: RPCTypes, error: CallError) -> RPCError<TypeConfig> {
@@ -223,18 +213,20 @@ impl<'n> FollowerTransport<'n> {
 }
 
 impl AppendTransport for FollowerTransport<'_> {
-    async fn open(&mut self, timeout: Duration) -> Result<Call, CallError> {
+    fn open(&mut self) -> Result<Call, CallError> {
         let (messages, mut queued) = mpsc::channel(limits::APPENDS_IN_FLIGHT);
         let renewing = self.peer.renewing.clone();
-        let queued = futures::stream::poll_fn(move |context| queued.poll_recv(context)).map(
-            move |message: proto::AppendRequest| proto::AppendRequest {
-                renewals: renewing.to_wire(),
-                ..message
-            },
-        );
-        let pick = self.pick.insert(self.peer.pick(Purpose::Append)?);
-        let call = |mut client: proto::peer_client::PeerClient<Channel>| async move { client.appends(queued).await };
-        let answers = self.peer.call_on(pick, Purpose::Append, timeout, call).await?;
+        let queued =
+            stream::poll_fn(move |context| queued.poll_recv(context)).map(move |message: proto::AppendRequest| {
+                proto::AppendRequest {
+                    renewals: renewing.to_wire(),
+                    ..message
+                }
+            });
+        let mut client = self.pick.insert(self.peer.pick(Purpose::Append)?).client.clone();
+        // The first request does not wait for the response headers, which would cost a round trip.
+        let call = async move { client.appends(queued).await.map(tonic::Response::into_inner) };
+        let answers = stream::once(call).try_flatten();
         Ok(Call {
             messages,
             answers: answers.boxed(),
@@ -296,13 +288,21 @@ pub(super) fn vote_response(response: proto::VoteResponse) -> Result<VoteRespons
 }
 
 impl Network {
-    /// Timeout for an append. openraft passes the heartbeat period even for entries. But a batch of entries needs a
-    /// sync on the follower and may take longer.
-    fn append_timeout(&self, option: &RPCOption) -> Duration {
-        match self.purpose {
-            Purpose::Heartbeat => option.soft_ttl(),
-            Purpose::Append | Purpose::Snapshot | Purpose::Forward => option.soft_ttl().max(limits::APPEND_TIMEOUT),
+    /// Returns true if the follower is known to have the entry before the probe `request`, and more.
+    ///
+    /// A new leader finds the end of each follower's log by binary search, which would take a dozen round trips. A probe
+    /// that is answered here acknowledges none of its entries, so openraft does not count it as a confirmation of the leader.
+    fn skips_probe(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        let matching = self
+            .peer
+            .heartbeats
+            .matching_index(self.peer.target, request.vote.leader_id.term);
+        let previous = request.prev_log_id.map(|id| id.index);
+        let skips = !request.entries.is_empty() && self.skipped_index < previous && previous < matching;
+        if skips {
+            self.skipped_index = previous;
         }
+        skips
     }
 }
 
@@ -312,9 +312,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let timeout = self.append_timeout(&option);
+        let timeout = self.peer.timeout(limits::APPEND_TIMEOUT);
         let mut request = append_request(rpc);
         if let Some(answer) = self.early.take(&self.peer, self.purpose, &mut request) {
             return Ok(answer);
@@ -336,21 +336,34 @@ impl RaftNetworkV2<TypeConfig> for Network {
         if self.purpose != Purpose::Append || self.early.is_at_work() {
             return stream_append_sequential(self, input, option);
         }
-        let timeout = self.append_timeout(&option);
-        let answers: BoxStream<'s, AppendResult> =
-            Box::pin(AppendPipeline::new(FollowerTransport::to(&mut self.peer), input, timeout).answers());
-        Box::pin(std::future::ready(Ok(answers)))
+        let answers = async move {
+            let mut input = input.fuse();
+            let first = input.next().await;
+            if let Some(probe) = first.as_ref().filter(|request| self.skips_probe(request)) {
+                return stream::iter([Ok(Ok(probe.prev_log_id))]).boxed();
+            }
+            let timeout = self.peer.timeout(limits::APPEND_TIMEOUT);
+            let requests = stream::iter(first).chain(input);
+            AppendPipeline::new(FollowerTransport::to(&mut self.peer), requests, timeout)
+                .answers()
+                .boxed()
+        };
+        Box::pin(std::future::ready(Ok(stream::once(answers).flatten().boxed())))
     }
 
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = vote_request(&rpc);
+        let timeout = self
+            .faults
+            .fixed_vote_timeout()
+            .unwrap_or(self.peer.timeout(VOTE_TIMEOUT));
         let response = self
             .peer
-            .call(Purpose::Heartbeat, option.soft_ttl(), |mut client| async move {
+            .call(Purpose::Heartbeat, timeout, |mut client| async move {
                 client.vote(request).await
             })
             .await
@@ -362,12 +375,13 @@ impl RaftNetworkV2<TypeConfig> for Network {
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = vote_request(&rpc);
+        let timeout = self.peer.timeout(limits::APPEND_TIMEOUT);
         let response = self
             .peer
-            .call(Purpose::Heartbeat, option.soft_ttl(), |mut client| async move {
+            .call(Purpose::Heartbeat, timeout, |mut client| async move {
                 client.pre_vote(request).await
             })
             .await
@@ -388,7 +402,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         };
         export.set_begun(self.peer.target);
         // Without a response, openraft tries again. A start at offset 0 would discard all that the server has received.
-        let received = self.peer.received_bytes(export.id(), limits::APPEND_TIMEOUT).await;
+        let timeout = self.peer.timeout(limits::APPEND_TIMEOUT);
+        let received = self.peer.received_bytes(export.id(), timeout).await;
         let offset = received.map_err(|error| self.peer.rpc_error(RPCTypes::InstallSnapshot, error))?;
         if offset > 0 {
             tracing::info!(target = self.peer.target, offset, "resuming the transfer of a snapshot");
@@ -424,8 +439,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
     async fn transfer_leader(
         &mut self,
         rpc: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let timeout = self.peer.timeout(VOTE_TIMEOUT);
         let request = proto::TransferLeaderRequest {
             from_leader: Some(wire::vote_to_wire(rpc.from_leader())),
             to: *rpc.to_node_id(),
@@ -433,7 +449,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         };
         let response = self
             .peer
-            .call(Purpose::Heartbeat, option.soft_ttl(), |mut client| async move {
+            .call(Purpose::Heartbeat, timeout, |mut client| async move {
                 client.transfer_leader(request).await
             })
             .await
@@ -459,7 +475,7 @@ fn snapshot_parts(
     metrics: Arc<SnapshotMetrics>,
 ) -> impl Stream<Item = proto::InstallSnapshotRequest> + Send + 'static {
     let part = |part| proto::InstallSnapshotRequest { part: Some(part) };
-    let rest = futures::stream::unfold(Some((pieces, metrics)), move |rest| async move {
+    let rest = stream::unfold(Some((pieces, metrics)), move |rest| async move {
         let (mut pieces, metrics) = rest?;
         match pieces.recv().await {
             Some(Ok(Piece::Chunk(chunk))) => {
@@ -476,5 +492,5 @@ fn snapshot_parts(
             None => None,
         }
     });
-    futures::stream::once(async move { part(Part::Header(header)) }).chain(rest)
+    stream::once(async move { part(Part::Header(header)) }).chain(rest)
 }

@@ -22,6 +22,8 @@ use trireme_kv::{Freshness, KvError, limits};
 
 use super::batch::{self, Batcher, Proposal};
 use super::config::StoreConfig;
+use super::election::{self, Election};
+use super::heartbeat::{self, Heartbeats};
 use super::identity::{Identity, IdentityError};
 use super::integrity_monitor::{self, IntegrityMonitor};
 use super::log::{LogOpenError, LogStore};
@@ -35,6 +37,7 @@ use super::read_index::{ReadIndexer, ReadWaiter};
 use super::renewals::RenewingLeases;
 use super::retention::HistoryClock;
 use super::route::Routes;
+use super::sessions::{ClientSession, LeaderSessions};
 use super::snapshot_slot::SnapshotSlot;
 use super::state_machine::StateMachine;
 use super::types::{LogId, MemberNode, TypeConfig};
@@ -61,8 +64,8 @@ pub enum OpenError {
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The configured timers or sizes are inconsistent.
-    #[error("the configured timers or sizes are inconsistent")]
+    /// The configured sizes are inconsistent.
+    #[error("the configured sizes are inconsistent")]
     Config(#[source] Box<openraft::ConfigError>),
     /// A thread or directory could not be created.
     #[error("cannot {doing}")]
@@ -103,6 +106,12 @@ pub struct Node {
     pub(crate) renewing: Arc<RenewingLeases>,
     /// Permits for commands in flight, by priority level. Each permit stands for [`limits::PROPOSAL_MIN_BYTES`].
     pub(crate) proposals: [Semaphore; 3],
+    pub(crate) heartbeats: Arc<Heartbeats>,
+    pub(super) election: Mutex<Election>,
+    /// Batches that this server forwards.
+    pub(super) session: ClientSession,
+    /// Batches that were forwarded to this server.
+    pub(super) sessions: LeaderSessions,
     /// Routes to the leader.
     pub(crate) routes: Routes,
     /// `None` unless this replica is up to date.
@@ -247,7 +256,9 @@ impl Node {
         let pool = Arc::new(PeerPool::new(connector));
         let snapshot_metrics: Arc<SnapshotMetrics> = Arc::default();
         let renewing: Arc<RenewingLeases> = Arc::default();
+        let heartbeats = Arc::new(Heartbeats::new(log.clone()));
         let factory = NetworkFactory {
+            heartbeats: heartbeats.clone(),
             own_id: config.server_id,
             pool: pool.clone(),
             snapshot_metrics: snapshot_metrics.clone(),
@@ -268,6 +279,10 @@ impl Node {
         let (batches, proposals) = batch::queues();
         let (reads, read_waiters) = mpsc::unbounded_channel();
         let node = Arc::new(Self {
+            election: Mutex::new(Election::new(config.timings, log.vote())),
+            heartbeats,
+            session: ClientSession::new(),
+            sessions: LeaderSessions::default(),
             config,
             raft,
             log,
@@ -304,6 +319,9 @@ impl Node {
         });
         node.register_metrics();
         node.spawn(observer.run(node.stop.clone()));
+        node.spawn(heartbeat::run(node.clone(), node.stop.clone()));
+        node.spawn(heartbeat::warn_of_latency(node.clone(), node.stop.clone()));
+        node.spawn(election::run(node.clone(), node.stop.clone()));
         node.spawn(Batcher::new(node.clone(), proposals).run(node.stop.clone()));
         node.spawn(ReadIndexer::new(node.clone(), read_waiters).run(node.stop.clone()));
         node.spawn(MaintenanceTask::new(node.clone()).run(node.stop.clone()));
@@ -396,6 +414,13 @@ impl Node {
         }
     }
 
+    /// Pauses a request that began at `start` and has found no leader. A leadership transfer takes milliseconds, so the
+    /// first pauses are short.
+    pub(crate) async fn pause_for_leader(&self, start: Instant) {
+        let pause = Duration::from_millis(1) + start.elapsed() / 8;
+        self.pause(pause.min(limits::LEADER_RETRY_PAUSE)).await;
+    }
+
     /// Error for requests after consensus has ended, if it has.
     pub(crate) fn stopped(&self) -> Option<KvError> {
         self.views.cluster.borrow().stopped.clone().map(KvError::Stopped)
@@ -444,7 +469,7 @@ impl Node {
             let changed = |view: &ClusterView| view.stopped.is_some() || view.term != term || view.leader != leader;
             // An error means that the store is gone.
             let _ = cluster.wait_for(changed).await;
-            tokio::time::sleep(limits::LEADER_CHANGE_GRACE).await;
+            tokio::time::sleep(self.timeout(limits::LEADER_CHANGE_GRACE)).await;
         };
         tokio::select! {
             biased;

@@ -7,6 +7,7 @@
 //! A [`PeerConnector`] opens the connections and authenticates the servers.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -72,13 +73,19 @@ impl PeerConnector for PlainConnector {
 /// Sets the options that every connection between servers needs.
 pub fn tune(endpoint: Endpoint) -> Endpoint {
     endpoint
-        .connect_timeout(Duration::from_secs(1))
+        // It includes the TLS handshake, and nothing has been measured yet.
+        .connect_timeout(Duration::from_secs(3))
         .tcp_nodelay(true)
         .http2_keep_alive_interval(Duration::from_secs(5))
         .keep_alive_timeout(Duration::from_secs(5))
         .keep_alive_while_idle(true)
         .initial_connection_window_size(8 << 20)
         .initial_stream_window_size(4 << 20)
+}
+
+/// The errors that have caused a call to fail, outermost first.
+pub(super) fn causes(status: &tonic::Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(status.source(), |&error| error.source())
 }
 
 /// Purpose of a connection.

@@ -1,11 +1,11 @@
 //! Replicates a command: it joins a batch, which this server proposes if it leads, else sends to the leader.
 //!
-//! A command that may have been accepted is never sent again, because hidden retries duplicate writes. Only a command
+//! A command that may have been accepted is never proposed again, because hidden retries duplicate writes. Only a command
 //! that was certainly not accepted is retried, until a time limit.
 
 use bytes::Bytes;
-use futures::StreamExt;
 use openraft::errors::ClientWriteError;
+use openraft::impls::ProgressResponder;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use trireme_kv::flow_control::{OverloadReason, PriorityLevel};
@@ -17,7 +17,7 @@ use trireme_proto::release;
 use super::batch::Proposal;
 use super::messages;
 use super::node::Node;
-use super::types::{Command as Proposed, TypeConfig};
+use super::types::{Command as Proposed, CommittedLeaderId, TypeConfig};
 
 /// Outcome of a command at one server.
 #[derive(Debug)]
@@ -64,9 +64,8 @@ impl Node {
             return Err(overloaded());
         };
         let start = Instant::now();
-        let deadline = start + limits::PROPOSAL_DEADLINE;
-        let mut why = "no leader is known".to_owned();
-        while start.elapsed() < limits::LEADER_WAIT {
+        loop {
+            let deadline = start + self.timeout(limits::PROPOSAL_DEADLINE);
             if let Some(stopped) = self.stopped() {
                 return Err(stopped);
             }
@@ -75,11 +74,12 @@ impl Node {
                 ProposalOutcome::Applied { outcome, .. } => return Ok(outcome),
                 ProposalOutcome::Unknown(what) => return Err(KvError::UnknownOutcome(what)),
                 ProposalOutcome::Overloaded => return Err(overloaded()),
-                ProposalOutcome::NotAccepted(reason) => why = reason,
+                ProposalOutcome::NotAccepted(why) if start.elapsed() >= self.timeout(limits::LEADER_WAIT) => {
+                    return Err(KvError::Unavailable(why));
+                }
+                ProposalOutcome::NotAccepted(_) => self.pause_for_leader(start).await,
             }
-            self.pause(limits::LEADER_RETRY_PAUSE).await;
         }
-        Err(KvError::Unavailable(why))
     }
 
     /// Adds a command to the next batch.
@@ -99,11 +99,12 @@ impl Node {
             .unwrap_or_else(|_| ProposalOutcome::Unknown("this server stopped while the write was in progress".into()))
     }
 
-    /// Proposes forwarded commands as the leader, in one call of openraft. Skips invalid commands and priority levels
+    /// Proposes forwarded commands as the leader. Skips invalid commands and priority levels
     /// without capacity.
     pub(crate) async fn propose_forwarded(
         &self,
         commands: Vec<(PriorityLevel, Bytes)>,
+        term: Option<u64>,
         deadline: Instant,
     ) -> Vec<ProposalOutcome> {
         let room = PriorityLevel::ALL.map(|level| {
@@ -123,7 +124,7 @@ impl Node {
         let accepted: Vec<Bytes> = accepted.map(|((_, command), _)| command).collect();
         let mut answers = Vec::new();
         if !accepted.is_empty() {
-            answers = self.propose_all(accepted, deadline).await;
+            answers = self.propose_all(accepted, term, deadline).await;
         }
         let mut answers = answers.into_iter();
         let answer = |refusal: &mut Option<ProposalOutcome>| {
@@ -135,25 +136,43 @@ impl Node {
         refusals.iter_mut().map(answer).collect()
     }
 
-    /// Proposes commands as the leader, in one call of openraft.
-    pub(crate) async fn propose_all(&self, commands: Vec<Bytes>, deadline: Instant) -> Vec<ProposalOutcome> {
+    /// Proposes commands as the leader; with a `term`, only as the leader of that term.
+    pub(crate) async fn propose_all(
+        &self,
+        commands: Vec<Bytes>,
+        term: Option<u64>,
+        deadline: Instant,
+    ) -> Vec<ProposalOutcome> {
         let count = commands.len();
-        let mut answers = match self.raft.client_write_many(commands.into_iter().map(Proposed)).await {
-            Ok(answers) => answers,
-            Err(fatal) => {
-                return (0..count)
-                    .map(|_| ProposalOutcome::Unknown(fatal.to_string()))
-                    .collect();
+        if !self.reaches_majority() {
+            return (0..count)
+                .map(|_| ProposalOutcome::NotAccepted(messages::NO_MAJORITY.into()))
+                .collect();
+        }
+        let term = CommittedLeaderId::new(term.unwrap_or_else(|| self.view().term));
+        let mut answers = Vec::with_capacity(count);
+        // openraft appends all writes that it finds in its queue together, so this task must not yield in between.
+        tokio::task::unconstrained(async {
+            for command in commands {
+                let (responder, answer) = ProgressResponder::complete_only();
+                // An error drops the responder.
+                let _ = self
+                    .raft
+                    .write(Proposed(command))
+                    .with_leader(term)
+                    .responder(responder)
+                    .await;
+                answers.push(answer);
             }
-        };
+        })
+        .await;
         let mut attempts = Vec::with_capacity(count);
         let all = async {
-            while attempts.len() < count {
-                attempts.push(match answers.next().await {
-                    Some(Ok(Ok(response))) => applied(response.log_id.index, response.response.outcome),
-                    Some(Ok(Err(error))) => refused(&error),
-                    Some(Err(fatal)) => ProposalOutcome::Unknown(format!("consensus has ended: {fatal}")),
-                    None => ProposalOutcome::Unknown("consensus gave no result".into()),
+            for answer in answers {
+                attempts.push(match answer.await {
+                    Ok(Ok(response)) => applied(response.log_id.index, response.data.outcome),
+                    Ok(Err(error)) => refused(&error),
+                    Err(_) => ProposalOutcome::Unknown("consensus has ended".into()),
                 });
             }
         };

@@ -3,9 +3,10 @@
 //! It is the commit index of the leader, read after the request arrived and after a majority has confirmed the leader.
 //! All reads that wait when a round starts share it; later reads share the next round. This relies on no clock (D5).
 
+use std::pin::pin;
 use std::sync::Arc;
 
-use openraft::ReadPolicy;
+use openraft::{LinearizerOption, ReadPolicy};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -81,7 +82,7 @@ impl Node {
         if faults.reads_own_replica() && self.view().role == Role::Follower {
             return Ok(());
         }
-        let deadline = Instant::now() + limits::READ_DEADLINE;
+        let deadline = Instant::now() + self.timeout(limits::READ_DEADLINE);
         let index = self.read_index().await?;
         match self.wait_applied_index(index, deadline).await {
             Ok(()) => Ok(()),
@@ -109,7 +110,7 @@ impl Node {
     async fn find_read_index(&self) -> Result<u64, KvError> {
         let start = Instant::now();
         let mut why = "no leader is known".to_owned();
-        while start.elapsed() < limits::READ_DEADLINE {
+        while start.elapsed() < self.timeout(limits::READ_DEADLINE) {
             if let Some(stopped) = self.stopped() {
                 return Err(stopped);
             }
@@ -122,7 +123,7 @@ impl Node {
                 Ok(index) => return Ok(index),
                 Err(reason) => why = reason,
             }
-            self.pause(limits::LEADER_RETRY_PAUSE).await;
+            self.pause_for_leader(start).await;
         }
         Err(KvError::Unavailable(why))
     }
@@ -132,12 +133,25 @@ impl Node {
         if self.config.faults().trusts_its_lease() && self.views.leadership.borrow().is_some() {
             return Ok(self.applied_index());
         }
-        let round = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-        match tokio::time::timeout(limits::READ_INDEX_TIMEOUT, round).await {
-            Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index()),
-            Ok(Err(error)) => Err(messages::no_read_index(&error)),
-            Err(_) => Err("no majority confirmed the leader in time".into()),
+        if !self.reaches_majority() {
+            // The round would keep the followers that this server still reaches from electing another leader.
+            return Err(messages::NO_MAJORITY.into());
         }
+        let timeout = self.timeout(limits::READ_INDEX_TIMEOUT);
+        let mut round = pin!(
+            self.raft
+                .get_read_linearizer(LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(timeout))
+        );
+        let start = Instant::now();
+        while start.elapsed() < timeout {
+            match tokio::time::timeout(self.timeout(self.config.timings.heartbeat_period()), &mut round).await {
+                Ok(Ok(linearizer)) => return Ok(linearizer.read_log_id().index()),
+                Ok(Err(error)) => return Err(messages::no_read_index(&error)),
+                // openraft does not repeat a message that was lost with its connection.
+                Err(_) => self.send_empty_appends().await,
+            }
+        }
+        Err("no majority confirmed the leader in time".into())
     }
 
     /// As a follower: asks the leader, but only while it leads.
@@ -161,7 +175,7 @@ impl Node {
         let answer = tokio::select! {
             answer = pick.client.read_index(request) => answer,
             _ = deposed => return Err("the leader changed".into()),
-            () = tokio::time::sleep(limits::READ_INDEX_TIMEOUT) => {
+            () = tokio::time::sleep(self.timeout(limits::READ_INDEX_TIMEOUT)) => {
                 self.routes.note_failure(route);
                 return Err(format!("no response from server {server} in time"));
             }
@@ -169,7 +183,10 @@ impl Node {
         match answer {
             Ok(response) => match response.into_inner().outcome {
                 Some(Outcome::LogIndex(index)) => {
-                    self.routes.note_success(route);
+                    // A small request also passes a link that drops large packets.
+                    if padding_bytes > 0 {
+                        self.routes.note_success(route);
+                    }
                     Ok(index)
                 }
                 Some(Outcome::NotLeader(proto::NotLeader { leader_id: _, reason })) => {

@@ -104,7 +104,7 @@ impl Node {
             }
             Some(known)
         };
-        let waited = tokio::time::timeout(limits::LEASE_RENEWALS_PATIENCE, majority).await;
+        let waited = tokio::time::timeout(self.timeout(limits::LEASE_RENEWALS_PATIENCE), majority).await;
         waited.ok().flatten()
     }
 
@@ -123,7 +123,7 @@ impl Node {
 
 /// Returns true if these servers are a majority of each configuration: there are two while the voters are being
 /// changed.
-fn is_majority(configs: &[BTreeSet<u64>], servers: &BTreeSet<u64>) -> bool {
+pub(super) fn is_majority(configs: &[BTreeSet<u64>], servers: &BTreeSet<u64>) -> bool {
     let is_majority_of = |voters: &BTreeSet<u64>| 2 * voters.intersection(servers).count() > voters.len();
     configs.iter().all(is_majority_of)
 }

@@ -17,6 +17,8 @@ use super::view::Member;
 pub(crate) struct Route {
     /// Raft id of the leader.
     pub(crate) leader: u64,
+    /// Term of the leader.
+    pub(crate) term: u64,
     /// Server that gets the request.
     pub(crate) server: u64,
     /// Peer address of that server.
@@ -107,22 +109,6 @@ impl Routes {
             ask_directly().await;
         }
     }
-
-    /// Completes once the leader of a direct route was unreachable for a while. A pending response will not arrive
-    /// then.
-    pub(crate) async fn broken(&self, route: &Route) {
-        let mut relay = self.relay.subscribe();
-        let is_broken = |relay: &Option<Relay>| relay.is_some_and(|relay| relay.leader == route.leader);
-        loop {
-            if route.pass_on || relay.wait_for(is_broken).await.is_err() {
-                std::future::pending::<()>().await;
-            }
-            let mended = relay.wait_for(|relay| !is_broken(relay));
-            if tokio::time::timeout(limits::LINK_LOST_GRACE, mended).await.is_err() {
-                return;
-            }
-        }
-    }
 }
 
 impl Node {
@@ -132,7 +118,7 @@ impl Node {
         let relay = *self.routes.relay.borrow();
         choose(
             &view.members,
-            view.leader?,
+            (view.term, view.leader?),
             self.config.server_id,
             relay,
             Instant::now(),
@@ -156,11 +142,23 @@ impl Node {
         let leader = view
             .leader
             .filter(|leader| pass_on && *leader != self.config.server_id)?;
-        choose(&view.members, leader, self.config.server_id, None, Instant::now())
+        choose(
+            &view.members,
+            (view.term, leader),
+            self.config.server_id,
+            None,
+            Instant::now(),
+        )
     }
 }
 
-fn choose(members: &[Member], leader: u64, own: u64, relay: Option<Relay>, now: Instant) -> Option<Route> {
+fn choose(
+    members: &[Member],
+    (term, leader): (u64, u64),
+    own: u64,
+    relay: Option<Relay>,
+    now: Instant,
+) -> Option<Route> {
     let direct = members.iter().find(|member| member.id == leader)?;
     let helpers = || members.iter().filter(|member| member.id != own && member.id != leader);
     let helper = relay
@@ -169,6 +167,7 @@ fn choose(members: &[Member], leader: u64, own: u64, relay: Option<Relay>, now: 
     let server = helper.unwrap_or(direct);
     Some(Route {
         leader,
+        term,
         server: server.id,
         address: server.peer_address.clone(),
         pass_on: server.id != leader,
@@ -194,7 +193,7 @@ mod tests {
     /// Chosen server, and whether it relays the request.
     fn route(routes: &Routes, count: u64) -> Route {
         let relay = *routes.relay.borrow();
-        choose(&members(count), 1, 2, relay, Instant::now()).unwrap()
+        choose(&members(count), (1, 1), 2, relay, Instant::now()).unwrap()
     }
 
     #[tokio::test(start_paused = true)]
@@ -269,7 +268,7 @@ mod tests {
         routes.note_success(&direct);
         assert_eq!(*routes.relay.borrow(), None);
         assert_eq!(
-            choose(&members(3), 9, 2, None, Instant::now()),
+            choose(&members(3), (1, 9), 2, None, Instant::now()),
             None,
             "it is not known where it is"
         );

@@ -27,6 +27,7 @@ use super::node::Node;
 use super::received::checked;
 use super::snapshot::{self, Receiving, SnapshotData};
 use super::types::{SnapshotMeta, TypeConfig};
+use super::view::Role;
 use super::wire::{self, WireError};
 use super::{forward, record};
 
@@ -134,7 +135,9 @@ impl Node {
     /// Handles a vote request.
     pub(crate) async fn handle_vote(&self, request: proto::VoteRequest) -> Result<proto::VoteResponse, Status> {
         self.takes_part()?;
-        let rpc = vote_request(request)?;
+        let mut rpc = vote_request(request)?;
+        // The pre-vote protects a working leader. This flag only makes openraft ignore its own timer for that.
+        rpc.leadership_transfer = true;
         self.raft
             .vote(rpc)
             .await
@@ -146,8 +149,7 @@ impl Node {
     pub(crate) async fn handle_pre_vote(&self, request: proto::VoteRequest) -> Result<proto::VoteResponse, Status> {
         self.takes_part()?;
         let rpc = vote_request(request)?;
-        self.raft
-            .pre_vote(rpc)
+        self.pre_vote(&rpc)
             .await
             .map(|response| vote_response(&response))
             .map_err(ended)
@@ -167,21 +169,24 @@ impl Node {
     }
 
     /// Handles forwarded commands, as the leader or, with `pass_on`, by relaying them to the leader.
-    pub(crate) async fn handle_propose(&self, request: proto::ProposeRequest) -> proto::ProposeResponse {
-        let patience = std::time::Duration::from_millis(request.timeout_ms).min(limits::PROPOSAL_DEADLINE);
-        let deadline = Instant::now() + patience;
-        let route = self.route_of_another(request.pass_on);
-        let commands = forward::commands_from_wire(request);
-        let attempts = match route {
-            Some(route) => forward::pass_on(self, &route, commands, deadline).await,
-            None => self.propose_forwarded(commands, deadline).await,
+    pub(crate) async fn handle_propose(self: &Arc<Self>, request: proto::ProposeRequest) -> proto::ProposeResponse {
+        let timeout = std::time::Duration::from_millis(request.timeout_ms).min(self.timeout(limits::PROPOSAL_DEADLINE));
+        let deadline = Instant::now() + timeout;
+        if let Some(route) = self.route_of_another(request.pass_on) {
+            return forward::relay(self, &route, request, deadline).await;
+        }
+        let (node, id, count) = (self.clone(), request.id, request.commands.len());
+        let propose = async move {
+            let commands = forward::commands_from_wire(request);
+            let outcomes = node.propose_forwarded(commands, id.map(|id| id.term), deadline).await;
+            forward::response(&node, outcomes, id.is_some())
         };
-        let leader = self.view().leader.unwrap_or(0);
-        let results = attempts
-            .into_iter()
-            .map(|attempt| forward::outcome_to_wire(attempt, leader))
-            .collect();
-        proto::ProposeResponse { results }
+        let Some(id) = id else { return propose.await };
+        // A server leads a term during one run only, so it knows every batch that was proposed in it.
+        let view = self.view();
+        let leads = view.role == Role::Leader && view.term == id.term;
+        let response = self.sessions.once(id, leads, propose).await;
+        response.unwrap_or_else(|fate| forward::response(self, (0..count).map(|_| fate.for_all()), false))
     }
 
     /// Returns a read index, as the leader or, with `pass_on`, by asking the leader.

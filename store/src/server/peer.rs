@@ -27,6 +27,9 @@ pub(crate) fn routes(node: Arc<Node>) -> Routes {
 /// Responses to a stream of appends.
 type Appended = BoxStream<'static, Result<proto::AppendResponse, Status>>;
 
+/// Responses to a stream of heartbeats.
+type HeartbeatResponses = BoxStream<'static, Result<proto::HeartbeatResponse, Status>>;
+
 struct PeerService {
     node: Arc<Node>,
 }
@@ -34,6 +37,16 @@ struct PeerService {
 #[async_trait::async_trait]
 impl Peer for PeerService {
     type AppendsStream = Appended;
+    type HeartbeatsStream = HeartbeatResponses;
+
+    async fn heartbeats(
+        &self,
+        request: Request<Streaming<proto::HeartbeatRequest>>,
+    ) -> Result<Response<HeartbeatResponses>, Status> {
+        Ok(Response::new(
+            self.node.clone().handle_heartbeats(request.into_inner()).boxed(),
+        ))
+    }
 
     async fn appends(&self, request: Request<Streaming<proto::AppendRequest>>) -> Result<Response<Appended>, Status> {
         let answers = self.node.handle_appends(request.into_inner())?;
@@ -168,6 +181,14 @@ impl QuarantinedPeer {
 #[async_trait::async_trait]
 impl Peer for QuarantinedPeer {
     type AppendsStream = Appended;
+    type HeartbeatsStream = HeartbeatResponses;
+
+    async fn heartbeats(
+        &self,
+        _: Request<Streaming<proto::HeartbeatRequest>>,
+    ) -> Result<Response<HeartbeatResponses>, Status> {
+        self.refuse()
+    }
 
     async fn appends(&self, _: Request<Streaming<proto::AppendRequest>>) -> Result<Response<Appended>, Status> {
         self.refuse()

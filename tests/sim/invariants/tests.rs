@@ -19,6 +19,7 @@ fn seen(machine: MachineId, term: u64, index: u64) -> Seen {
         machine,
         start: 1,
         status: StoreStatus {
+            latency_warnings: Vec::new(),
             id: machine as u64,
             role: Role::Follower,
             term,

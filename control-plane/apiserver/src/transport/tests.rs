@@ -327,6 +327,7 @@ impl FakeControl {
 impl ClusterControl for FakeControl {
     fn status(&self) -> StoreStatus {
         StoreStatus {
+            latency_warnings: Vec::new(),
             flow_control: trireme_kv::flow_control::FlowControlUsage::default(),
             id: 1,
             role: Role::Leader,

@@ -17,7 +17,6 @@ use trireme_proto::v1::{
     ReadUsageRequest, ServerStatusRequest, ServerStatusResponse, keys_client::KeysClient,
     server_internal_client::ServerInternalClient, upgrades_client::UpgradesClient,
 };
-use trireme_registry::latest_revision;
 use trireme_store::{Member, Store};
 
 use super::Connector;
@@ -169,14 +168,17 @@ impl ServerPeers {
             .map_err(|error| ApiError::internal(format!("server {}: {error}", member.name)))
     }
 
-    /// Forwards heartbeats to the leader. If this server leads, it has stored them already, and only confirms its
-    /// leadership with a majority: a leader that is cut off does not know that it lost it.
+    /// Forwards heartbeats to the leader. If this server leads, it has stored them already, and only checks
+    /// that it is not cut off.
     ///
     /// # Errors
     /// `ServiceUnavailable` if there is no leader, or if it does not answer.
     pub(crate) async fn forward_heartbeats(&self, request: ForwardHeartbeatsRequest) -> Result<(), ApiError> {
         if self.leads() {
-            return latest_revision(&*self.store).await.map(drop);
+            return match self.store.reaches_majority() {
+                true => Ok(()),
+                false => Err(ApiError::unavailable("this server has lost contact with the majority")),
+            };
         }
         match self.leader_client()?.forward_heartbeats(request).await {
             Ok(_) => Ok(()),

@@ -70,6 +70,11 @@ impl Faults {
         is_planted!(self, LeaseReadWithJumpedClock)
     }
 
+    /// Returns the timeout of a vote request if it ignores the latency of disks and links.
+    pub fn fixed_vote_timeout(self) -> Option<std::time::Duration> {
+        is_planted!(self, FixedVoteTimeout).then_some(std::time::Duration::from_millis(112))
+    }
+
     /// Returns true if ids of former members are reused.
     pub const fn reuses_ids(self) -> bool {
         is_planted!(self, IdReuse)

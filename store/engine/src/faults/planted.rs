@@ -33,11 +33,13 @@ pub enum Planted {
     /// The metadata of a snapshot is from the last flush, its content from the time it is sent (I2). Like rqlite's
     /// issue 2759.
     SnapshotNewerThanMetadata,
+    /// A candidate waits 112 ms for a vote, including the voter's fsync, so slow hardware elects no leader (D17).
+    FixedVoteTimeout,
 }
 
 impl Planted {
     /// All planted bugs.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::AckBeforeReplication,
         Self::AckBeforeFsync,
         Self::VoteNotPersisted,
@@ -47,6 +49,7 @@ impl Planted {
         Self::IdReuse,
         Self::WatchSkipsAtCompaction,
         Self::SnapshotNewerThanMetadata,
+        Self::FixedVoteTimeout,
     ];
 
     /// Name on the command line.
@@ -61,6 +64,7 @@ impl Planted {
             Self::IdReuse => "id-reuse",
             Self::WatchSkipsAtCompaction => "watch-skips-at-compaction",
             Self::SnapshotNewerThanMetadata => "snapshot-newer-than-metadata",
+            Self::FixedVoteTimeout => "fixed-vote-timeout",
         }
     }
 }

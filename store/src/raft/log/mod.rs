@@ -264,6 +264,23 @@ impl LogStore {
         self.view().last.map_or(0, |id| id.index)
     }
 
+    /// Id of the last entry. It need not be durable yet.
+    pub(crate) fn last_log_id(&self) -> Option<LogId> {
+        self.view().last
+    }
+
+    /// Latest vote. It need not be durable yet.
+    pub(crate) fn vote(&self) -> Option<Vote> {
+        self.view().vote
+    }
+
+    /// Index up to which the log is committed and durable.
+    pub(crate) fn durable_commit_index(&self) -> u64 {
+        self.counters
+            .durable_commit_index
+            .load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Waits until all writes are durable, then stops the writer. Later writes fail. Blocking.
     pub(crate) fn close(&self) {
         if let Some(Writing::Thread(thread)) = self.stop_writing()
@@ -350,7 +367,7 @@ impl LogStore {
 impl LogStore {
     /// Like [`read`](Self::read), but reads from disk run on the blocking pool, because heartbeats must not wait for
     /// them.
-    async fn read_apart(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
+    pub(crate) async fn read_apart(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
         if self.is_in_memory(start) {
             return self.read(start..end, bytes_max);
         }
@@ -467,8 +484,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (done, durable) = tokio::sync::oneshot::channel();
         {
             let mut view = self.view();
-            view.vote = Some(*vote);
-            if self.faults.forgets_votes() {
+            // Raft needs only term and candidate on disk. Not writing that the candidate has won saves two syncs in a row
+            // in each election. After a restart, the leader's next message tells it again.
+            let is_durable = view
+                .vote
+                .replace(*vote)
+                .is_some_and(|saved| saved.leader_id == vote.leader_id);
+            if is_durable || self.faults.forgets_votes() {
                 return Ok(());
             }
             faults::point(Failpoint::VoteBeforePersist);

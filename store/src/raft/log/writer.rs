@@ -23,6 +23,7 @@ use trireme_engine::faults::Failpoint;
 use trireme_kv::limits;
 use trireme_kv::metrics::Histogram;
 
+use super::super::latency::LatencyWindow;
 use super::super::types::{LogId, TypeConfig, Vote};
 use super::disk::{Disk, DiskFile};
 use super::frame::{self, Checkpoint, Content};
@@ -73,6 +74,9 @@ pub(crate) struct LogCounters {
     pub(crate) bytes: AtomicU64,
     /// Duration of each write with its sync.
     pub(crate) sync_times: Histogram,
+    recent_syncs: Mutex<LatencyWindow>,
+    /// Last commit position that was synced.
+    pub(super) durable_commit_index: AtomicU64,
 }
 
 impl Default for LogCounters {
@@ -82,11 +86,18 @@ impl Default for LogCounters {
             entries: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             sync_times: Histogram::of_durations(SYNC_BOUNDS_US),
+            recent_syncs: Mutex::default(),
+            durable_commit_index: AtomicU64::new(0),
         }
     }
 }
 
 impl LogCounters {
+    /// Durations of the latest syncs.
+    pub(crate) fn recent_syncs(&self) -> MutexGuard<'_, LatencyWindow> {
+        self.recent_syncs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Current values.
     pub(crate) fn read(&self) -> LogUsage {
         LogUsage {
@@ -265,7 +276,7 @@ impl Writer {
             committed,
         } = start;
         let spare = spare.map_or_else(|| make_spare(&disk), Spare::Ready);
-        Self {
+        let writer = Self {
             disk,
             segments,
             state,
@@ -275,13 +286,15 @@ impl Writer {
             buffer: Vec::new(),
             committed,
             unmarked: false,
-        }
+        };
+        writer.publish_commit_index();
+        writer
     }
 
     fn run(&mut self, receiver: &Receiver<(WriteSequence, LogWrite)>, on_durable: &impl Fn(WriteSequence)) {
         loop {
             let received = if self.unmarked {
-                receiver.recv_timeout(limits::LOG_MARK_AFTER)
+                receiver.recv_timeout(self.mark_after())
             } else {
                 receiver.recv().map_err(|_| RecvTimeoutError::Disconnected)
             };
@@ -313,6 +326,11 @@ impl Writer {
         }
     }
 
+    /// Idle time before a mark. Its sync delays the next write, so it takes at most a tenth of a slow disk's time.
+    fn mark_after(&self) -> std::time::Duration {
+        limits::LOG_MARK_AFTER.max(10 * self.counters.recent_syncs().estimate())
+    }
+
     fn write_out(&mut self, pending: Pending, on_durable: &impl Fn(WriteSequence)) {
         let written = self.write(pending);
         self.conclude(written, on_durable);
@@ -329,13 +347,24 @@ impl Writer {
         let indexed = self
             .batch(&writes)
             .unwrap_or_else(|error| die("writing the Raft log", &error));
-        Written { writes, indexed, last }
+        Written {
+            writes,
+            indexed,
+            last,
+            at: Instant::now(),
+        }
     }
 
     /// Syncs the batch and reports its writes.
     fn conclude(&mut self, written: Written, on_durable: &impl Fn(WriteSequence)) {
-        let Written { writes, indexed, last } = written;
-        self.sync().unwrap_or_else(|error| die("syncing the Raft log", &error));
+        let Written {
+            writes,
+            indexed,
+            last,
+            at,
+        } = written;
+        self.sync(at)
+            .unwrap_or_else(|error| die("syncing the Raft log", &error));
         self.unmarked = true;
         faults::point(Failpoint::LogAfterSync);
         let purged = self.index(indexed);
@@ -422,7 +451,7 @@ impl Writer {
         let last_frame = self.frame(&Content::Mark);
         self.unmarked = false;
         self.finish(last_frame)?;
-        self.sync()
+        self.sync(Instant::now())
     }
 
     /// Starts a batch of at most `needed` bytes, in a new segment if the current one is too full.
@@ -484,20 +513,26 @@ impl Writer {
     }
 
     /// Syncs the written batch, if there is one.
-    fn sync(&mut self) -> io::Result<()> {
+    fn sync(&mut self, began: Instant) -> io::Result<()> {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        let began = Instant::now();
         self.end.file.sync()?;
         self.counters.syncs.fetch_add(1, Ordering::Relaxed);
         self.counters.sync_times.observe_duration(began.elapsed());
+        self.counters.recent_syncs().record(began.elapsed());
+        self.publish_commit_index();
         self.end.offset += self.buffer.len() as u64;
         self.state.batch += 1;
         self.buffer.clear();
         // A large batch must not keep its memory forever.
         self.buffer.shrink_to(limits::LOG_WRITE_BUFFER_KEPT_BYTES);
         Ok(())
+    }
+
+    fn publish_commit_index(&self) {
+        let index = self.state.committed.map_or(0, |id| id.index);
+        self.counters.durable_commit_index.store(index, Ordering::Relaxed);
     }
 
     /// Applies durable changes to the index. Returns whether entries were purged.
@@ -542,7 +577,7 @@ impl Writer {
     ) {
         loop {
             let received = if self.unmarked {
-                tokio::time::timeout(limits::LOG_MARK_AFTER, receiver.recv()).await
+                tokio::time::timeout(self.mark_after(), receiver.recv()).await
             } else {
                 Ok(receiver.recv().await)
             };
@@ -581,6 +616,7 @@ struct Written {
     writes: Vec<LogWrite>,
     indexed: Vec<Indexed>,
     last: WriteSequence,
+    at: Instant,
 }
 
 /// Change of the index, applied once its batch is durable.

@@ -45,6 +45,7 @@ pub(crate) fn local_status(status: StoreStatus, name: &str) -> ServerStatusRespo
         authority: String::new(),
         misses_leader: false,
         has_cluster_key: None,
+        latency_warnings: status.latency_warnings,
     }
 }
 
@@ -190,6 +191,9 @@ fn describe(member: &Member, answer: Option<&StatusResult>, health: &Health) -> 
         described.process_id = answer.process_id;
         described.version.clone_from(&answer.version);
         described.release.clone_from(&answer.release);
+        let notes = [&described.health_message].into_iter().chain(&answer.latency_warnings);
+        let notes: Vec<&str> = notes.map(String::as_str).filter(|note| !note.is_empty()).collect();
+        described.health_message = notes.join("; ");
         // A damaged server's report about its state is not reliable.
         if !matches!(health, Health::Quarantined { .. }) {
             described.role.clone_from(&answer.role);
