@@ -1,5 +1,4 @@
 //! Shared code of the end-to-end tests, the chaos test, the linearizability test, the simulation and the benchmarks.
-#![forbid(unsafe_code)]
 
 #[path = "chaos/mod.rs"]
 pub mod chaos;

@@ -9,8 +9,8 @@ use tonic::Code;
 use trireme_proto::etcd::server::alarm_request::AlarmAction;
 use trireme_proto::etcd::server::{AlarmRequest, AlarmType, CompactionRequest, PutRequest};
 use trireme_tests::harness::etcd::{self, EtcdCluster, EtcdOptions, Place};
+use trireme_tests::harness::faults::Disk;
 use trireme_tests::harness::wait_until;
-use trireme_tests::linear::faults::Disk;
 
 use crate::etcd::target::{PATIENCE, Peer, Target, bytes, ensure_refused, revision};
 

@@ -197,6 +197,11 @@ impl EtcdCluster {
         format!("http://127.0.0.1:{}", self.members[member].ports[0])
     }
 
+    /// Returns the port at which the other members reach a member.
+    pub fn peer_port(&self, member: usize) -> u16 {
+        self.members[member].ports[1]
+    }
+
     /// Returns the network namespace of a member.
     pub fn namespace(&self, member: usize) -> Option<&str> {
         let network = self.members[member].place.network.as_ref();

@@ -2,6 +2,7 @@
 
 mod cluster;
 pub mod etcd;
+pub mod faults;
 mod initial;
 mod look;
 mod metrics;

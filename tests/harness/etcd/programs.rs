@@ -17,7 +17,7 @@ impl EtcdCluster {
     }
 
     fn peer_url(&self, member: usize) -> String {
-        format!("http://{}:{}", self.host(member), self.members[member].ports[1])
+        format!("http://{}:{}", self.host(member), self.peer_port(member))
     }
 
     /// Returns etcd's list of initial members.

@@ -1,19 +1,15 @@
 //! Faults of the servers while clients work.
 
-mod disk;
-mod network;
-mod tool;
-
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
-pub use disk::Disk;
-pub use network::Network;
-
-use crate::harness::etcd::{EtcdCluster, Place};
+use crate::harness::{
+    etcd::{EtcdCluster, Place},
+    faults::{Disk, Network},
+};
 
 /// Length of each freeze of a slow disk, and of the time between them.
 const STALL: Duration = Duration::from_millis(300);
@@ -277,10 +273,7 @@ impl FaultContext {
     pub fn places(&self, members: usize) -> Vec<Place> {
         let place = |member: usize| match self {
             Self::Plain => Place::default(),
-            Self::Network(network) => Place {
-                network: Some((network.namespace(member), network.address(member))),
-                data_dir: None,
-            },
+            Self::Network(network) => network.place(member),
             Self::Disks(disks) => Place {
                 network: None,
                 data_dir: Some(disks[member].path().to_owned()),

@@ -3,11 +3,13 @@
 //!
 //! Clients connect inside a server's namespace, so they always reach it. Only links between servers are cut.
 
-use std::process::Command;
+use std::{fs::File, process::Command};
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
+use nix::fcntl::Flock;
 
 use super::tool::{run, run_with_input};
+use crate::harness::{etcd::Place, reserve::reserve};
 
 /// First two bytes of the tried private networks. They are rarely in use.
 const NETWORK_PREFIX: &str = "10.231";
@@ -17,6 +19,7 @@ const NETWORK_PREFIX: &str = "10.231";
 pub struct Network {
     /// Part of all names, so that several runs can work in parallel.
     tag: u8,
+    _lock: Flock<File>,
     members: usize,
 }
 
@@ -26,25 +29,17 @@ impl Network {
     /// # Errors
     /// If a tool fails.
     pub fn make(members: usize) -> Result<Self> {
-        for _ in 0..20 {
-            let tag = rand::random_range(1..=250);
-            // Another run may use this tag and its bridge. Do not delete it.
-            match run(&["ip", "link", "add", &format!("trl{tag}"), "type", "bridge"]) {
-                Ok(_) => {
-                    let network = Self { tag, members };
-                    network.furnish()?;
-                    return Ok(network);
-                }
-                Err(error) if error.to_string().contains("File exists") => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Err(anyhow!("no name for a bridge is free"))
+        let (tag, _lock) = reserve("network", 1..=250)?;
+        let network = Self { tag, _lock, members };
+        // A run that was killed leaves its namespaces behind.
+        network.remove();
+        network.furnish()?;
+        Ok(network)
     }
 
     fn furnish(&self) -> Result<()> {
         let bridge = self.bridge();
-        run(&["ip", "link", "set", &bridge, "up"])?;
+        run(&["ip", "link", "add", &bridge, "up", "type", "bridge"])?;
         for member in 0..self.members {
             let (namespace, outer) = (self.namespace(member), self.link(member));
             let address = format!("{}/24", self.address(member));
@@ -68,6 +63,14 @@ impl Network {
         format!("trl{}-{}", self.tag, member + 1)
     }
 
+    /// Returns a server's location.
+    pub fn place(&self, member: usize) -> Place {
+        Place {
+            network: Some((self.namespace(member), self.address(member))),
+            data_dir: None,
+        }
+    }
+
     /// Returns a server's namespace.
     pub fn namespace(&self, member: usize) -> String {
         format!("trl{}-{}", self.tag, member + 1)
@@ -83,12 +86,23 @@ impl Network {
     /// # Errors
     /// If nftables refuses.
     pub fn cut(&self, directions: &[(usize, usize)]) -> Result<()> {
+        self.drop_larger_than(0, directions)
+    }
+
+    /// Like [`Network::cut`], but IP packets of up to `bytes` pass, as in a path MTU black hole.
+    ///
+    /// # Errors
+    /// As [`Network::cut`].
+    pub fn drop_larger_than(&self, bytes: usize, directions: &[(usize, usize)]) -> Result<()> {
         for member in 0..self.members {
             let mut rules = String::from(
                 "table inet trireme_test {}\nflush table inet trireme_test\ntable inet trireme_test {\n chain input {\n  type filter hook input priority 0;\n",
             );
             for (from, _) in directions.iter().filter(|(_, to)| *to == member) {
-                rules.push_str(&format!("  ip saddr {} drop\n", self.address(*from)));
+                rules.push_str(&format!(
+                    "  ip saddr {} meta length > {bytes} drop\n",
+                    self.address(*from)
+                ));
             }
             rules.push_str(" }\n}\n");
             run_with_input(
@@ -128,17 +142,22 @@ impl Network {
     pub fn heal(&self) -> Result<()> {
         self.cut(&[])
     }
-}
 
-impl Drop for Network {
-    fn drop(&mut self) {
+    fn remove(&self) {
         let quiet = |line: &[&str]| {
             // Ignore errors: the item may not exist.
             let _ = Command::new("ip").args(line).output();
         };
         for member in 0..self.members {
+            quiet(&["link", "delete", &self.link(member)]);
             quiet(&["netns", "delete", &self.namespace(member)]);
         }
         quiet(&["link", "delete", &self.bridge()]);
+    }
+}
+
+impl Drop for Network {
+    fn drop(&mut self) {
+        self.remove();
     }
 }
