@@ -12,14 +12,14 @@ use trireme_proto::api::{
 
 use super::{
     check::{Violation, violations},
-    faults::Fault,
+    faults::{Fault, Latency},
     history::{FinalObject, History},
     workload::{
         DEPLOYMENT, NAMESPACE, Progress, WRITER_LABEL, revision_of, scale, spawn_pod_watcher, spawn_scaler,
         spawn_watcher, spawn_writer,
     },
 };
-use crate::harness::{Cluster, ClusterOptions, poll_until, wait_until};
+use crate::harness::{Cluster, ClusterOptions, faults::Sandbox, poll_until, wait_until};
 
 /// Timeout for anything that normally takes seconds.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -37,6 +37,8 @@ pub struct ChaosOptions {
     pub faults: usize,
     /// Type of the faults.
     pub fault: Fault,
+    /// Slow down disks or links around every second fault. Needs root.
+    pub latency: bool,
     /// Text that the leader must have logged before the fault, for example that a planted bug is active. Empty for
     /// none.
     pub logged: &'static str,
@@ -70,8 +72,27 @@ pub struct ChaosReport {
 /// # Errors
 /// Fails if the cluster does not start or recover, or if a client fails. Violations are in the report.
 pub async fn run(options: &ChaosOptions) -> Result<ChaosReport> {
-    let mut cluster = Cluster::start(options.cluster.clone()).await?;
-    let result = run_on(&cluster, options).await;
+    if !options.latency {
+        let cluster = Cluster::start(options.cluster.clone()).await?;
+        return run_and_keep(cluster, options, None).await;
+    }
+    let options = options.clone();
+    Sandbox::run(async move |sandbox| {
+        let disks = sandbox.disks()?;
+        let cluster = Cluster::start(options.cluster.clone()).await?;
+        let latency = Latency::new(sandbox, disks, &cluster.all_healthy().await?)?;
+        run_and_keep(cluster, &options, Some(&latency)).await
+    })
+    .await
+}
+
+/// Runs the test, and keeps the cluster's data if it fails.
+async fn run_and_keep(
+    mut cluster: Cluster,
+    options: &ChaosOptions,
+    latency: Option<&Latency<'_>>,
+) -> Result<ChaosReport> {
+    let result = run_on(&cluster, options, latency).await;
     let kept = match &result {
         Ok(report) if report.violations.is_empty() => None,
         _ => Some(cluster.keep()),
@@ -89,7 +110,7 @@ pub async fn run(options: &ChaosOptions) -> Result<ChaosReport> {
     }
 }
 
-async fn run_on(cluster: &Cluster, options: &ChaosOptions) -> Result<ChaosReport> {
+async fn run_on(cluster: &Cluster, options: &ChaosOptions, latency: Option<&Latency<'_>>) -> Result<ChaosReport> {
     let say = |line: String| {
         if options.verbose {
             eprintln!("chaos: {line}");
@@ -126,12 +147,17 @@ async fn run_on(cluster: &Cluster, options: &ChaosOptions) -> Result<ChaosReport
             || async { Ok(cluster.log(&leader.name).contains(options.logged)) },
         )
         .await?;
-        wait_for_writes(&progress, WRITES_BETWEEN_FAULTS).await?;
+        progress.wait_for(WRITES_BETWEEN_FAULTS).await?;
+        let latency = latency.filter(|_| fault % 2 == 1);
+        if let Some(latency) = latency {
+            say(latency.inject(fault / 2, &cluster.all_healthy().await?)?);
+            progress.wait_for(options.writers as u64 + 1).await?;
+        }
         let leader = cluster.leader().await?;
         options.fault.strike(cluster, &leader)?;
         let struck = Instant::now();
         // The response to one write may have been in flight at the fault. The second write was made after it.
-        wait_for_writes(&progress, options.writers as u64 + 1).await?;
+        progress.wait_for(options.writers as u64 + 1).await?;
         let gap = struck.elapsed();
         write_gaps.push(gap);
         let successor = cluster.leader_other_than(leader.id).await?;
@@ -144,12 +170,15 @@ async fn run_on(cluster: &Cluster, options: &ChaosOptions) -> Result<ChaosReport
             successor.name,
             gap.as_millis()
         ));
+        if let Some(latency) = latency {
+            latency.clear()?;
+        }
         if !options.leave_broken {
             options.fault.mend(cluster, &leader).await?;
             cluster.all_healthy().await?;
         }
     }
-    wait_for_writes(&progress, WRITES_BETWEEN_FAULTS).await?;
+    progress.wait_for(WRITES_BETWEEN_FAULTS).await?;
     stop.send_replace(true);
     let mut history = History {
         watch_start,
@@ -200,15 +229,6 @@ async fn create_deployment(cluster: &Cluster) -> Result<()> {
         bail!("the Deployment was not created: {}{}", output.stdout, output.stderr);
     }
     Ok(())
-}
-
-/// Waits until `count` more writes have been acknowledged.
-async fn wait_for_writes(progress: &Progress, count: u64) -> Result<()> {
-    let target = progress.acknowledged() + count;
-    wait_until(&format!("{count} more acknowledged writes"), PATIENCE, || async {
-        Ok(progress.acknowledged() >= target)
-    })
-    .await
 }
 
 /// Waits until the Deployment has its final count of pods, all ready.

@@ -18,6 +18,8 @@ async fn run_short(fault: Fault, faults: usize, logged: &'static str, cluster: C
         cluster,
         faults,
         fault,
+        // The full tier has time for it.
+        latency: fault == Fault::Stop && trireme_require::root(),
         logged,
         writers: WRITERS,
         leave_broken: faults == 1,

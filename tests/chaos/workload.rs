@@ -22,6 +22,7 @@ use trireme_proto::{
 };
 
 use super::history::{SeenChange, SeenPod, WriteOutcome, WriteRecord};
+use crate::harness::{PATIENCE, wait_until};
 
 /// Namespace of all objects.
 pub const NAMESPACE: &str = "default";
@@ -48,6 +49,15 @@ impl Progress {
     /// Returns the number of acknowledged writes.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Acquire)
+    }
+
+    /// Waits until `count` more writes have been acknowledged.
+    pub async fn wait_for(&self, count: u64) -> Result<()> {
+        let target = self.acknowledged() + count;
+        wait_until(&format!("{count} more acknowledged writes"), PATIENCE, || async {
+            Ok(self.acknowledged() >= target)
+        })
+        .await
     }
 
     fn note(&self) {

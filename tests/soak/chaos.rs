@@ -18,6 +18,9 @@ pub(crate) struct Arguments {
     /// Type of the faults
     #[arg(long, value_enum, default_value = "kill")]
     mode: Fault,
+    /// Keep disks and links fast; by default they are slow around every second fault, which needs root
+    #[arg(long)]
+    no_latency: bool,
     /// Number of concurrent writers
     #[arg(long, default_value_t = 8)]
     writers: usize,
@@ -27,8 +30,13 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run_chaos(arguments: Arguments) -> anyhow::Result<ExitCode> {
+    let is_root = nix::unistd::geteuid().is_root();
+    if !is_root && !arguments.no_latency {
+        println!("not tested: slow disks and links need root");
+    }
     let report = run(&ChaosOptions {
         logged: "",
+        latency: is_root && !arguments.no_latency,
         cluster: ClusterOptions {
             trireme: arguments.trireme,
             ..ClusterOptions::default()
