@@ -19,7 +19,7 @@
 #   ./x soak [--minutes N]                      all long tests, one after the other; the next six run one each
 #   ./x apps [APPLICATION...] [--minutes N | --plant]
 #                                               real applications under updates and faults, and a search for leaks; needs root
-#   ./x chaos [--kills N] [--mode kill|stop]    kill leaders for longer than the tests do
+#   ./x chaos [--kills N] [--mode kill|stop]    kill leaders for longer than the tests do; as root, also on slow disks and links
 #   ./x linear [--peer etcd|trireme] [--fault F] [--rounds N | --seconds N] [--seed S]
 #                                               check etcd's API for linearizability under faults; --regressions: old bugs
 #   ./x sim [--seeds N | --seconds N] [--first S] [--seed S [--trace FILE]] [--plant BUG]
@@ -32,6 +32,9 @@
 #   ./x bench basics                            the basic measurements in docs/BENCHMARKS.md
 #   ./x bench api [--quick]                     the API with 5,000 nodes and 150,000 pods
 #   ./x bench extension [--quick]               100,000 custom objects, 300 definitions, rules in CEL
+#   ./x bench failover [--quick] [--only ROW] [--skip ROW]
+#                                               slow disks, slow links and failing leaders, compared with etcd; needs root.
+#                                               The row `saturation` takes ten minutes
 #   ./x bench schedule [--quick] [--only PART]  scheduler and controllers with 5,000 hollow nodes
 #   ./x bench network [--quick]                 changes of 44,000 services on their way to the nodes' kernels
 #   ./x bench node [--quick]                    what the agent adds to the times of containerd; needs root
@@ -459,6 +462,11 @@ case "$command" in
         [ "${1:-}" != page ] || { page bench "${@:2}"; exit; }
         build_release --bin bench
         [ "${1:-}" != store ] || install_packages <<<"etcd etcd-server"
+        if [ "${1:-}" = failover ]; then
+            install_packages <<<"etcd etcd-server"
+            as_root target/release/bench --trireme target/release/trireme "$@"
+            exit
+        fi
         exec target/release/bench --trireme target/release/trireme "$@"
         ;;
     new) exec deploy/new/new.sh "$@" ;;

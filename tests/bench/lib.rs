@@ -2,6 +2,7 @@
 
 pub mod api;
 pub mod basics;
+pub mod failover;
 pub mod machine;
 pub mod network;
 pub mod node;

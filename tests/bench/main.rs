@@ -1,4 +1,4 @@
-//! `./x bench basics`, `api`, `extension`, `network`, `node`, `schedule` and `store`: run benchmarks, print the results, and write docs/BENCHMARKS.md.
+//! `./x bench basics`, `api`, `extension`, `failover`, `network`, `node`, `schedule` and `store`: run benchmarks, print the results, and write docs/BENCHMARKS.md.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,9 @@ use trireme_bench::{
         self, ApiOptions,
         extension::{self, ExtensionOptions},
     },
-    basics, machine,
+    basics,
+    failover::{self, FailoverOptions, Row},
+    machine,
     network::{self, NetworkOptions},
     node::{self, NodeOptions},
     report,
@@ -22,6 +24,8 @@ use trireme_tests::harness::etcd::Peer;
 const API_HEADING: &str = "## The API of a large cluster";
 /// Heading of the results for custom resources in docs/BENCHMARKS.md.
 const EXTENSION_HEADING: &str = "## Custom resources";
+/// Heading of the failover results in docs/BENCHMARKS.md.
+const FAILOVER_HEADING: &str = "## Failover beside etcd";
 /// Heading of the network's results in docs/BENCHMARKS.md.
 const NETWORK_HEADING: &str = "## The network of 44,000 services";
 /// Heading of the agent's results in docs/BENCHMARKS.md.
@@ -77,6 +81,8 @@ enum Suite {
         #[arg(long)]
         write: Option<PathBuf>,
     },
+    /// Trireme and Debian's etcd with slow disks, slow links and failing leaders; needs root
+    Failover(FailoverArguments),
     /// Changes on their way to the packet filters of three nodes, with 44,000 services; needs root
     Network {
         /// Smaller sizes, for one or two minutes
@@ -118,6 +124,28 @@ enum Suite {
 }
 
 #[derive(Debug, clap::Args)]
+struct FailoverArguments {
+    /// Fewer rounds, for a few minutes
+    #[arg(long)]
+    quick: bool,
+    /// Only these rows
+    #[arg(long, value_delimiter = ',', value_name = "ROW")]
+    only: Vec<Row>,
+    /// Not these rows
+    #[arg(long, value_delimiter = ',', value_name = "ROW", hide_possible_values = true)]
+    skip: Vec<Row>,
+    /// Only these servers
+    #[arg(long, value_delimiter = ',')]
+    peer: Vec<Peer>,
+    /// Also print Trireme's error messages and the ends of its logs
+    #[arg(long)]
+    logs: bool,
+    /// Also replace the results on this page
+    #[arg(long)]
+    write: Option<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
 struct StoreArguments {
     /// Number of rounds
     #[arg(long)]
@@ -131,9 +159,6 @@ struct StoreArguments {
     /// Only these servers
     #[arg(long, value_delimiter = ',')]
     peer: Vec<Peer>,
-    /// Number of times that Trireme's leader is killed
-    #[arg(long)]
-    kills: Option<usize>,
     /// Also print the CPU time of each process in each phase
     #[arg(long)]
     profile: bool,
@@ -172,6 +197,7 @@ async fn main() -> Result<()> {
         Suite::Extension { quick, write } => {
             run_extension(&ExtensionOptions::new(arguments.trireme, quick), write.as_deref()).await
         }
+        Suite::Failover(failover) => run_failover(arguments.trireme, failover).await,
         Suite::Network { quick, write } => {
             run_network(&NetworkOptions::new(arguments.trireme, quick), write.as_deref()).await
         }
@@ -230,6 +256,29 @@ async fn run_extension(options: &ExtensionOptions, write: Option<&Path>) -> Resu
     publish(write, EXTENSION_HEADING, &text)
 }
 
+async fn run_failover(trireme: PathBuf, arguments: FailoverArguments) -> Result<()> {
+    let mut options = FailoverOptions {
+        trireme,
+        rows: all_unless_named(arguments.only),
+        peers: all_unless_named(arguments.peer),
+        quick: arguments.quick,
+        logs: arguments.logs,
+    };
+    options.rows.retain(|row| !arguments.skip.contains(row));
+    let version = etcd_version(Path::new("etcd"))?;
+    let (table, errors) = failover::run(&options).await;
+    let text = format!(
+        "Measured by `./x bench failover`: Trireme and {version}, three servers each, with default settings. A client writes \
+         over etcd's API at a steady rate and never retries; if the leader fails, it uses the followers. A pause is the longest \
+         time without an acknowledged write after one fault; below n=100, its p99 is the maximum. Elections are new terms. \
+         On {}.\n\n{table}",
+        machine::describe()
+    );
+    publish(arguments.write.as_deref(), FAILOVER_HEADING, &text)?;
+    ensure!(errors.is_empty(), "not measured:\n{}", errors.join("\n"));
+    Ok(())
+}
+
 async fn run_network(options: &NetworkOptions, write: Option<&Path>) -> Result<()> {
     let figures = network::run(options).await?;
     let text = format!(
@@ -267,7 +316,6 @@ async fn run_schedule(options: &ScheduleOptions, write: Option<&Path>) -> Result
 async fn run_store(trireme: PathBuf, arguments: StoreArguments) -> Result<()> {
     let mut sizes = if arguments.quick { Sizes::quick() } else { Sizes::full() };
     sizes.rounds = arguments.rounds.unwrap_or(sizes.rounds);
-    sizes.kills = arguments.kills.unwrap_or(sizes.kills);
     let options = StoreOptions {
         trireme,
         parent: arguments.dir.map_or_else(store::default_parent, Ok)?,

@@ -4,6 +4,7 @@
 
 mod agents;
 mod authority;
+mod availability;
 pub(crate) mod backups;
 mod bad_input;
 mod completion;

@@ -67,10 +67,6 @@ pub enum Figure {
     MemoryPss,
     /// Bytes on disk of all servers after many keys.
     Disk,
-    /// Time from the leader's kill to the first acknowledged write, 99th percentile.
-    FailoverP99,
-    /// The same, median.
-    FailoverMedian,
     /// Time from the start of a killed server with much data to its first linearizable read.
     Restart,
     /// Longest gap between acknowledged writes without other load.
@@ -111,7 +107,7 @@ pub enum Goal {
 
 impl Figure {
     /// All figures, in the order of the table.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 35] = [
         Self::PutRate,
         Self::PutMedian,
         Self::PutP99,
@@ -142,8 +138,6 @@ impl Figure {
         Self::MemoryRss,
         Self::MemoryPss,
         Self::Disk,
-        Self::FailoverP99,
-        Self::FailoverMedian,
         Self::Restart,
         Self::PauseAtRest,
         Self::PauseAtCompaction,
@@ -180,8 +174,6 @@ impl Figure {
             | Self::CalmP99
             | Self::FloodedMedian
             | Self::FloodedP99
-            | Self::FailoverP99
-            | Self::FailoverMedian
             | Self::Restart
             | Self::PauseAtRest
             | Self::PauseAtCompaction
@@ -200,7 +192,6 @@ impl Figure {
             Self::GetRate | Self::RangeRate => Goal::TimesAtLeast(2.0),
             Self::WatchRate => Goal::TimesAtLeast(3.0),
             Self::MemoryRss => Goal::TimesAtMost(1.0 / 3.0),
-            Self::FailoverP99 => Goal::AtMost(1.0),
             Self::Restart => Goal::AtMost(5.0),
             Self::PauseAtCompaction | Self::PauseAtBackup | Self::PauseAtSnapshot => Goal::AtMost(0.1),
             Self::PutMedian
@@ -225,7 +216,6 @@ impl Figure {
             | Self::FillRate
             | Self::MemoryPss
             | Self::Disk
-            | Self::FailoverMedian
             | Self::PauseAtRest => Goal::None,
         }
     }

@@ -1,11 +1,10 @@
 //! `./x bench store`: compares Debian's etcd with Trireme, three servers each, on one disk and with the same client.
 //!
 //! A round starts new servers of one type, measures, and stops them, so only one cluster runs at a time. Measurements
-//! that take minutes (memory, restarts, failovers, pauses) run only in the first round.
+//! that take minutes (memory, restarts, pauses) run only in the first round.
 
 mod crowd;
 pub mod drive;
-mod failover;
 pub mod figures;
 mod flood;
 mod frame;
@@ -64,8 +63,6 @@ pub enum Group {
     Memory,
     /// Restart of a server with much data.
     Restart,
-    /// Failover after the leader is killed.
-    Failover,
     /// Longest pause of writes during maintenance.
     Pauses,
 }
@@ -101,10 +98,6 @@ pub struct Sizes {
     pub restart_bytes: u64,
     /// Number of restarts.
     pub restarts: usize,
-    /// Number of times that Trireme's leader is killed.
-    pub kills: usize,
-    /// Number of times that etcd's leader is killed.
-    pub kills_of_etcd: usize,
     /// Number of keys during maintenance.
     pub pause_keys: u64,
     /// Number of log entries that a server misses before it returns. More than either store keeps in its log.
@@ -129,8 +122,6 @@ impl Sizes {
             settle: Duration::from_secs(10),
             restart_bytes: 1_000_000_000,
             restarts: 3,
-            kills: 50,
-            kills_of_etcd: 10,
             pause_keys: 200_000,
             entries_behind: 120_000,
         }
@@ -147,8 +138,6 @@ impl Sizes {
             settle: Duration::from_secs(2),
             restart_bytes: 50_000_000,
             restarts: 1,
-            kills: 3,
-            kills_of_etcd: 2,
             pause_keys: 20_000,
             entries_behind: 12_000,
             ..Self::full()
@@ -211,13 +200,7 @@ pub async fn run(options: &StoreOptions) -> Report {
         Group::Watch,
         Group::Flood,
     ];
-    const ONCE: [Group; 5] = [
-        Group::Crowd,
-        Group::Memory,
-        Group::Pauses,
-        Group::Restart,
-        Group::Failover,
-    ];
+    const ONCE: [Group; 4] = [Group::Crowd, Group::Memory, Group::Pauses, Group::Restart];
     let mut report = Report::default();
     for round in 0..options.sizes.rounds {
         for peer in &options.peers {
@@ -293,7 +276,6 @@ impl Session<'_> {
             Group::Flood => self.floods().await,
             Group::Memory => self.memory().await,
             Group::Restart => self.restarts().await,
-            Group::Failover => self.failovers().await,
             Group::Pauses => self.pauses().await,
         }
     }

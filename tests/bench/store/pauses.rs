@@ -1,7 +1,6 @@
 //! Benchmark of pauses: longest gap between acknowledged writes during maintenance.
 
 use std::{
-    ops::ControlFlow,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -212,10 +211,9 @@ async fn gap_at(endpoint: &str, value_bytes: usize, over: &AtomicBool) -> Result
     let (mut last, mut longest) = (began, Duration::ZERO);
     while !over.load(Ordering::Relaxed) && began.elapsed() < PATIENCE {
         pulse
-            .beat(Instant::now() + BEAT, |ack| {
-                longest = longest.max(ack.at - last);
-                last = ack.at;
-                ControlFlow::Continue(())
+            .beat(Instant::now() + BEAT, |at| {
+                longest = longest.max(at - last);
+                last = at;
             })
             .await?;
     }

@@ -2,7 +2,7 @@
 //!
 //! A closed loop would send one request during a pause and count one slow response.
 
-use std::{ops::ControlFlow, time::Duration};
+use std::time::Duration;
 
 use anyhow::Result;
 use tokio::time::Instant;
@@ -32,15 +32,6 @@ pub struct Pulse {
     request: Vec<u8>,
 }
 
-/// An acknowledged write.
-#[derive(Debug, Clone, Copy)]
-pub struct Ack {
-    /// Time of the request.
-    pub started: Instant,
-    /// Time of the response.
-    pub at: Instant,
-}
-
 impl Pulse {
     /// Connects to `HOST:PORT`.
     pub async fn connect(endpoint: &str, period: Duration, value_bytes: usize) -> Result<Self> {
@@ -54,8 +45,8 @@ impl Pulse {
         })
     }
 
-    /// Writes until `acked` breaks the loop or the deadline has passed. Ignores refused writes.
-    pub async fn beat(&mut self, deadline: Instant, mut acked: impl FnMut(Ack) -> ControlFlow<()>) -> Result<()> {
+    /// Writes until the deadline, and reports the time of each acknowledgement. Ignores refused writes.
+    pub async fn beat(&mut self, deadline: Instant, mut acked: impl FnMut(Instant)) -> Result<()> {
         let mut next = Instant::now();
         loop {
             let now = Instant::now();
@@ -71,20 +62,13 @@ impl Pulse {
                 }
             }
             self.wire.flush()?;
-            let mut over = false;
             self.wire
                 .turn(next.min(deadline), |received| {
-                    if let Received::Ended { started, status: 0, .. } = received
-                        && !over
-                    {
-                        let at = Instant::now();
-                        over = acked(Ack { started, at }).is_break();
+                    if let Received::Ended { status: 0, .. } = received {
+                        acked(Instant::now());
                     }
                 })
                 .await?;
-            if over {
-                return Ok(());
-            }
         }
     }
 

@@ -116,8 +116,6 @@ fn name(figure: Figure, sizes: &Sizes) -> String {
         Figure::MemoryRss => "resident memory of all servers with these keys".to_owned(),
         Figure::MemoryPss => "the same, counting shared pages once".to_owned(),
         Figure::Disk => "disk space of all servers with these keys".to_owned(),
-        Figure::FailoverP99 => "leader killed: time to the next acknowledged write, p99".to_owned(),
-        Figure::FailoverMedian => "leader killed: time to the next acknowledged write, p50".to_owned(),
         Figure::Restart => {
             format!(
                 "restart of a server with {} until its first read",
@@ -202,7 +200,7 @@ mod tests {
         let mut samples = Samples::default();
         samples.add(Figure::PutRate, Peer::Etcd, 10_000.0);
         samples.add(Figure::PutRate, Peer::Trireme, 45_000.0);
-        samples.add(Figure::FailoverP99, Peer::Trireme, 1.5);
+        samples.add(Figure::Restart, Peer::Trireme, 7.5);
         let rows = rows(&samples, &Sizes::full());
         let text = aligned(&rows);
         let places: Vec<Option<usize>> = text
@@ -213,7 +211,7 @@ mod tests {
         assert_eq!(rows[0][3..], ["4.50x", "at least 4x", "yes"].map(str::to_owned));
         assert_eq!(
             rows[1][1..],
-            ["not measured", "1.50 s", "", "at most 1.00 s", "**no**"].map(str::to_owned)
+            ["not measured", "7.50 s", "", "at most 5.00 s", "**no**"].map(str::to_owned)
         );
         assert!(
             markdown(&rows)
