@@ -103,11 +103,11 @@ impl Sandbox {
     pub fn links(&self, ports: &[u16]) -> Result<LinkLatency<'_>> {
         let tun = sys::create_tun(DEVICE).context("cannot create a TUN device")?;
         run(&["ip", "link", "set", DEVICE, "up", "txqueuelen", "10000"])?;
-        // Packets return through the device with loopback addresses.
+        // Delayed packets are routed again, as if they came from outside.
         for (device, setting, value) in [
-            (DEVICE, "route_localnet", "1"),
-            (DEVICE, "accept_local", "1"),
-            (DEVICE, "rp_filter", "0"),
+            ("lo", "route_localnet", "1"),
+            ("lo", "accept_local", "1"),
+            ("lo", "rp_filter", "0"),
             ("all", "rp_filter", "0"),
         ] {
             std::fs::write(format!("/proc/sys/net/ipv4/conf/{device}/{setting}"), value)?;
@@ -166,16 +166,23 @@ impl LinkLatency<'_> {
     /// If `nft` fails.
     pub fn set(&self, round_trip_ms: u64) -> Result<()> {
         self.one_way.send_replace(Duration::from_millis(round_trip_ms) / 2);
-        let chain = format!("netdev {DEVICE} ingress");
-        let mut rules = format!(
-            "add table netdev {DEVICE}\nadd chain {chain} {{ type filter hook ingress device lo priority 0; }}\nflush chain {chain}\n"
+        let mut rules = format!("add table netdev {DEVICE}\nflush table netdev {DEVICE}\n");
+        let ports = if round_trip_ms > 0 { &self.ports } else { "0" };
+        // Packets return through `lo`, because an agent's rules drop loopback addresses on other devices.
+        rules += &format!(
+            "table netdev {DEVICE} {{
+                chain divert {{
+                    type filter hook ingress device lo priority 0
+                    meta mark 1 meta mark set 0 notrack accept
+                    tcp sport {{ {ports} }} fwd ip to 127.0.0.1 device {DEVICE}
+                    tcp dport {{ {ports} }} fwd ip to 127.0.0.1 device {DEVICE}
+                }}
+                chain deliver {{
+                    type filter hook ingress device {DEVICE} priority 0
+                    meta mark set 1 fwd ip to 127.0.0.1 device lo
+                }}
+            }}\n"
         );
-        if round_trip_ms > 0 {
-            let ports = &self.ports;
-            for side in ["sport", "dport"] {
-                rules += &format!("add rule {chain} tcp {side} {{ {ports} }} fwd ip to 127.0.0.1 device {DEVICE}\n");
-            }
-        }
         run_with_input(&["nft", "-f", "-"], &rules).map(drop)
     }
 }
