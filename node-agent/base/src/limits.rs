@@ -433,6 +433,16 @@ pub const NODE_ADDRESS_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub const HOST_PORTS_PERIOD: Duration = Duration::from_secs(30);
 /// Number of these periods for which an ordinary user can take a closed port back from a service.
 pub const USER_PORT_MISSED_SCANS_MAX: u32 = 120;
+/// Period of the agent's health checks of an idle daemon, and the shortest time between two starts of one.
+pub const DAEMON_PROBE_PERIOD: Duration = Duration::from_secs(1);
+/// Time after which a daemon that does not respond is replaced. A needless replacement loses no request.
+pub const DAEMON_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time in which a daemon must start, or load a complete state.
+pub const DAEMON_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time in which a replaced daemon finishes its requests. Longer than [`DNS_ALL_UPSTREAMS_TIMEOUT`].
+pub const DAEMON_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay after a DNS socket fails to receive or accept, as it does without memory or file descriptors.
+pub const DNS_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Period for making sure that the machine has the cluster's DNS address.
 pub const DNS_ADDRESS_CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// Time for which clients may remember an answer about the cluster's names, in seconds.

@@ -1,6 +1,8 @@
 //! Reads the listening sockets from `/proc/net`.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
 use std::net::IpAddr;
 
 /// State of a listening socket in the kernel's tables.
@@ -12,7 +14,12 @@ pub fn inodes_at(address: IpAddr, port: u16) -> BTreeSet<u64> {
         IpAddr::V4(_) => "/proc/thread-self/net/tcp",
         IpAddr::V6(_) => "/proc/thread-self/net/tcp6",
     };
-    let text = std::fs::read_to_string(table).unwrap_or_default();
+    // The kernel lists listeners first. The connections after them can take megabytes.
+    let lines = File::open(table)
+        .into_iter()
+        .flat_map(|file| BufReader::new(file).lines().map_while(Result::ok));
+    let lines = lines.take_while(|line| matches!(line.split_whitespace().nth(3), Some("st" | LISTENING)));
+    let text = lines.collect::<Vec<_>>().join("\n");
     let digits = in_memory(address);
     let sockets = listening_sockets(&text, LISTENING).filter(|socket| socket.address == digits && socket.port == port);
     sockets.map(|socket| socket.inode).collect()

@@ -31,7 +31,7 @@ const BLOCK_BYTES: u64 = 512;
 /// Bit of `CAP_SYS_RESOURCE` in the kernel's capability sets.
 const CAP_SYS_RESOURCE: u32 = 24;
 /// Directory with the run directories of all agents of the machine.
-const RUN_DIRECTORIES: &str = "/run/trireme";
+pub(crate) const RUN_DIRECTORIES: &str = "/run/trireme";
 const PID_FILE: &str = "containerd.pid";
 const SYNC_MARKER_FILE: &str = "synced-layers.json";
 /// Directory of the bundles of containers and sandboxes in containerd's state.

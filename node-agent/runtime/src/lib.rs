@@ -7,6 +7,7 @@
 pub mod cni;
 pub mod containerd;
 pub mod cri;
+pub mod daemon;
 pub mod disk_usage;
 mod durable;
 pub mod fake;

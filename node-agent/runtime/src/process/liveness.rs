@@ -14,15 +14,15 @@ const STAT_START_TIME: usize = 19;
 
 /// Identity of a process since the last boot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ProcessIdentity {
-    pub(super) pid: i32,
+pub(crate) struct ProcessIdentity {
+    pub(crate) pid: i32,
     start_time_ticks: u64,
     boot_id: String,
 }
 
 impl ProcessIdentity {
     /// Reads the identity of a running process, or `None` if it has exited.
-    pub(super) fn of(pid: i32) -> Option<Self> {
+    pub(crate) fn of(pid: i32) -> Option<Self> {
         let (_, start_time_ticks) = stat(pid)?;
         Some(Self {
             pid,
@@ -32,7 +32,7 @@ impl ProcessIdentity {
     }
 
     /// Returns true if exactly this process is running. A zombie does not count.
-    pub(super) fn is_alive(&self) -> bool {
+    pub(crate) fn is_alive(&self) -> bool {
         let same_boot = self.boot_id == boot_id();
         same_boot
             && stat(self.pid)
@@ -40,7 +40,7 @@ impl ProcessIdentity {
     }
 
     /// Sends a signal to the process group that this process leads, if it is still running.
-    pub(super) fn signal_group(&self, signal: Signal) {
+    pub(crate) fn signal_group(&self, signal: Signal) {
         if self.is_alive() {
             // The group may have exited in the meantime.
             let _ = killpg(Pid::from_raw(self.pid), signal);

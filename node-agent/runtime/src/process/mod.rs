@@ -12,7 +12,7 @@
 
 mod images;
 mod launch;
-mod liveness;
+pub(crate) mod liveness;
 mod log_writer;
 mod loopback;
 mod records;
