@@ -36,8 +36,8 @@ use trireme_cli_runtime::tell;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    // Container runtimes run this program as their network plugin, under another name.
-    if let Some(exit) = trireme_network::pods::plugin_main() {
+    // Container runtimes run this program as their network plugin, and agents as their DNS daemon, under other names.
+    if let Some(exit) = trireme_network::pods::plugin_main().or_else(trireme_network::dns_main) {
         return exit;
     }
     let verb = std::env::args_os().nth(1).unwrap_or_default();

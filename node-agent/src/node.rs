@@ -31,8 +31,6 @@ pub(crate) const HOST_PORTS_ANNOTATION: &str = "trireme.io/host-ports";
 /// The same for UDP.
 pub(crate) const HOST_UDP_PORTS_ANNOTATION: &str = "trireme.io/host-udp-ports";
 
-/// Annotation with `true` if the node answers DNS queries in place of others.
-const ANSWERS_DNS_ANNOTATION: &str = "trireme.io/answers-dns";
 /// Annotation with the directory of persistent volumes. The servers name it in the volumes that this agent makes.
 const VOLUME_DIRECTORY_ANNOTATION: &str = "trireme.io/volume-directory";
 
@@ -114,9 +112,6 @@ pub(crate) fn object(
         (DATA_DIRECTORY_ANNOTATION.to_owned(), directory),
         (VOLUME_DIRECTORY_ANNOTATION.to_owned(), volumes.display().to_string()),
     ]);
-    if config.connects_pods() {
-        annotations.insert(ANSWERS_DNS_ANNOTATION.to_owned(), "true".to_owned());
-    }
     // Pods of the process runtime listen on the machine, too, so its own ports cannot be told from theirs.
     if config.runtime != RuntimeChoice::Process {
         annotations.extend(port_annotations(

@@ -160,15 +160,20 @@ async fn a_service_leads_to_its_pods(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Asks a DNS server for the only IPv4 address of a name.
-async fn ask_for_address(server: &str, name: &str) -> Result<Ipv4Addr> {
+/// Encodes a DNS query for the IPv4 addresses of a name.
+pub(super) fn address_query(name: &str) -> Vec<u8> {
     let labels = name.split('.').flat_map(|label| {
         let length = u8::try_from(label.len()).unwrap_or(0);
         [&[length], label.as_bytes()].concat()
     });
     // An identifier, the flag for recursion, one question; its type is A, its class IN.
     let header = [0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-    let query: Vec<u8> = header.into_iter().chain(labels).chain([0, 0, 1, 0, 1]).collect();
+    header.into_iter().chain(labels).chain([0, 0, 1, 0, 1]).collect()
+}
+
+/// Asks a DNS server for the only IPv4 address of a name.
+async fn ask_for_address(server: &str, name: &str) -> Result<Ipv4Addr> {
+    let query = address_query(name);
     let socket = UdpSocket::bind("0.0.0.0:0").await?;
     socket.connect((server, 53)).await?;
     socket.send(&query).await?;
@@ -262,7 +267,7 @@ fn network_namespaces(cluster: &Cluster, arguments: &[&str]) -> Result<Vec<(std:
     Ok(found.into_iter().collect())
 }
 
-fn processes() -> Result<Vec<i32>> {
+pub(super) fn processes() -> Result<Vec<i32>> {
     let entries = std::fs::read_dir("/proc")?.flatten();
     Ok(entries
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())

@@ -12,6 +12,7 @@ mod conformance;
 mod cri;
 mod damage;
 mod diagnostics;
+mod dns;
 mod failover;
 mod gameday;
 mod help;

@@ -222,8 +222,7 @@ async fn no_request_fails_while_an_agent_restarts(site: &mut Site) -> Result<()>
     let requests = request(caller, &all, "60")?;
     site.machines[0].kill_agent()?;
     let caller = &site.machines[1];
-    // The pod would wait longer for its own node.
-    wait_until("another node to answer the pod's DNS queries", PATIENCE, || async {
+    wait_until("the front to answer without its agent", PATIENCE, || async {
         Ok(fetch(caller, std::slice::from_ref(&front)).is_some())
     })
     .await?;

@@ -196,6 +196,18 @@ impl Machine {
         Ok(self.agent.as_ref().context("the agent runs")?.id().into())
     }
 
+    /// Process ids of the DNS daemons. There are two while one replaces the other.
+    pub fn dns_daemons(&self) -> Result<Vec<i32>> {
+        let own = std::fs::read_link(self.namespace.path())?;
+        let is_daemon = |pid: &i32| {
+            std::fs::read_link(format!("/proc/{pid}/ns/net")).is_ok_and(|namespace| namespace == own)
+                && std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"trireme-dns\n")
+        };
+        let entries = std::fs::read_dir("/proc")?.flatten();
+        let processes = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        Ok(processes.filter(is_daemon).collect())
+    }
+
     /// Kills the agent with SIGKILL. Its pods go on.
     pub fn kill_agent(&mut self) -> Result<()> {
         if let Some(mut agent) = self.agent.take() {

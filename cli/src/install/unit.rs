@@ -58,10 +58,10 @@ ProtectControlGroups=yes
 RestrictSUIDSGID=yes
 ";
 
-const AGENT: &str = "# Containers go on while the agent restarts, and it manages their control groups.
+const AGENT: &str = "# Containers and cluster DNS go on while the agent restarts. It manages the cgroups of pods.
 KillMode=process
 Delegate=yes
-# An agent that hangs would keep its pods' DNS queries.
+# An agent that hangs is restarted.
 WatchdogSec=30
 ";
 

@@ -193,7 +193,7 @@ pub fn judge(state: &NetworkState, pod: &LocalPod, direction: Direction, connect
         plan.update(&alone, &all, &pods);
         let family = Family::of(connection.destination.ip());
         let mut tables = plan.tables().filter(|table| table.family == family);
-        if tables.all(|table| is_forwarded(table, packet, connection.destination.ip())) {
+        if tables.all(|table| is_forwarded(table, packet)) {
             verdict.allowing.push(title.clone());
         }
         verdict.isolating.push(title);

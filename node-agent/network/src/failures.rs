@@ -1,6 +1,5 @@
 //! Tells of parts of the node's network that do not work: in the log, and as events of the node.
 
-use super::kernel::KernelError;
 use trireme_node_base::events::PodEvent;
 use trireme_node_client::event_recorder::EventRecorder;
 
@@ -26,7 +25,7 @@ impl FailureReporter {
         }
     }
 
-    pub(super) fn tell(&mut self, error: &KernelError) {
+    pub(super) fn tell(&mut self, error: &dyn std::error::Error) {
         let message = format!(
             "{} do not work on this node: {}",
             self.part,

@@ -28,6 +28,7 @@ use trireme_node_base::digest::hash;
 use trireme_node_base::metrics::OperationCounts;
 use trireme_node_client::event_recorder::EventRecorder;
 
+pub use self::dns::dns_main;
 use self::local::SharedLocalPods;
 pub use self::machine::PortScanner;
 use self::plan::table::Family;
@@ -96,7 +97,12 @@ pub fn start(
         tasks.spawn(trireme_task::boxed(connection_guard::end_flows_of_former_pods(
             pods.clone(),
         )));
-        tasks.spawn(trireme_task::boxed(dns::run(network.clone(), dns_addresses(config))));
+        tasks.spawn(trireme_task::boxed(dns::run(
+            network.clone(),
+            config.instance.clone(),
+            dns_addresses(config),
+            events.clone(),
+        )));
         let node = config.node_name.clone();
         tasks.spawn(trireme_task::boxed(announcer::run(
             node,

@@ -292,7 +292,7 @@ fn is_forbidden(review: &mut FlowReview<'_>, flow: &Flow, machine: &BTreeSet<IpA
         protocol,
         is_from_host: false,
     };
-    review.forbids(packet, flow.destination.ip(), flow.state == FlowState::Open)
+    review.forbids(packet, flow.state == FlowState::Open)
 }
 
 /// True if a UDP flow to a host port goes to the pod that had the port before, or to no pod since there was none. A busy sender

@@ -17,7 +17,7 @@ use super::kernel::{self, Kernel, KernelError, Monitor};
 use super::machine::{self, MachineLock};
 use super::plan::Protocol;
 use super::plan::service_room::ServiceRoom;
-use super::plan::service_table::{ServicePlan, listener_probe, table_name};
+use super::plan::service_table::{ServicePlan, table_name};
 use super::plan::services::Front;
 use super::plan::table::Table;
 use super::range;
@@ -25,8 +25,7 @@ use super::state::{Changes, Key, NetworkState, SharedNetwork};
 
 /// Serves the services of this machine for as long as it is polled. Of several agents in one network namespace one does so, and
 /// the others stand by. The table's name is noted in `file`, by which a stopped agent's table is found and removed. Without
-/// `events`, the node's pods have no network of their own. Agents that connect the pods have a `tunnel_port`, and answer DNS
-/// queries for each other.
+/// `events`, the node's pods have no network of their own. Agents that connect the pods have a `tunnel_port`.
 pub(super) async fn run(
     node: String,
     node_port_ips: Vec<IpAddr>,
@@ -87,17 +86,13 @@ async fn serve(
     tunnel_port: Option<u16>,
     counts: &OperationCounts,
 ) -> Result<Infallible, KernelError> {
-    let mut kernel = Kernel::open()?;
+    let kernel = Kernel::open()?;
     let mut monitor = Monitor::open([kernel.port()], [table.to_owned()])?;
     let mut plan = ServicePlan::new(node, table)
         .with_node_port_ips(node_port_ips)
         .move_dns(*super::dns::IS_MOVED);
     if let Some(port) = tunnel_port {
-        let finds_listeners = kernel.takes(&listener_probe());
-        if !finds_listeners {
-            tracing::info!("the kernel lacks the module nft_socket; DNS queries wait while this agent restarts");
-        }
-        plan = plan.relay_dns(finds_listeners).guard_tunnel(port);
+        plan = plan.untrack_dns().guard_tunnel(port);
     }
     let mut proxy = Proxy { plan, kernel };
     let mut subscription = network.subscribe();

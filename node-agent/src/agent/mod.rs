@@ -605,6 +605,7 @@ pub async fn teardown(config: &AgentConfig) -> Result<(), AgentError> {
             .await
             .map_err(AgentError::ControlGroups)?;
     }
+    trireme_runtime::daemon::remove_all(&config.instance()).await;
     trireme_network::remove(&config.network_config());
     if config.connects_pods() {
         PodNetwork::remove(&config.instance()).map_err(AgentError::Interfaces)?;

@@ -85,7 +85,7 @@ impl Permits {
         limit.take(namespace, limits::OPERATION_PERMIT_PERIOD).await
     }
 
-    /// Runs work whose cost a tenant chooses, away from the threads that answer DNS and send heartbeats. Each namespace gets one
+    /// Runs work whose cost a tenant chooses, away from the threads that send heartbeats. Each namespace gets one
     /// thread. The work keeps its turn if its operation is aborted, because it cannot be stopped.
     pub(super) async fn compute<T: Send + 'static>(
         &self,

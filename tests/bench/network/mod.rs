@@ -216,11 +216,16 @@ impl Bench<'_> {
         Ok(figures)
     }
 
-    /// Memory that services, their names and policies take in an agent, and the time of DNS queries.
+    /// Memory that services, their names and policies take in an agent and its DNS daemon, and the time of DNS queries.
     async fn memory(&mut self, settle: Duration) -> Result<Vec<Figure>> {
         let agent = self.site.machines[0].agent()?;
         tokio::time::sleep(settle).await;
-        let before = machine::resident_bytes(agent)?;
+        let daemons = self.site.machines[0].dns_daemons()?;
+        let resident_bytes = || -> Result<u64> {
+            let processes = daemons.iter().copied().map(i64::from).chain([agent]);
+            processes.map(machine::resident_bytes).sum()
+        };
+        let before = resident_bytes()?;
         let policy = |number: usize| {
             json!({
                 "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
@@ -243,7 +248,7 @@ impl Bench<'_> {
         let mut times = names::ask(&self.site.machines[0].namespace, server, asked.collect()).await?;
         times.sort();
         tokio::time::sleep(settle).await;
-        let added = machine::resident_bytes(agent)?.saturating_sub(before);
+        let added = resident_bytes()?.saturating_sub(before);
         let memory = Figure {
             name: format!("memory that {FEW_SERVICES} services, their names and {POLICIES} policies add to an agent"),
             value: format!("{:.1} MB", added as f64 / 1e6),

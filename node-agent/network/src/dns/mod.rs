@@ -1,4 +1,4 @@
-//! The cluster's DNS server. Every node answers for itself, from the network state that its agent has anyway.
+//! The cluster's DNS server. Every node answers for itself, in a daemon that outlives its agent (ADR 0096).
 //!
 //! Names of the cluster are answered here, all others by the host's name servers.
 
@@ -6,55 +6,65 @@ mod cache;
 mod message;
 mod permits;
 mod server;
+mod supervisor;
 mod upstream;
 pub(super) mod zone;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use domain::base::iana::{Rcode, Rtype};
 use rand::seq::SliceRandom as _;
-use tokio::task::JoinSet;
 use trireme_node_base::limits;
+use trireme_node_client::event_recorder::EventRecorder;
 
 use self::message::{Content, Malformed, Query, has_type};
+pub use self::server::dns_main;
 use self::zone::{Found, Selection, Wanted};
 use super::kernel::Kernel;
+use super::machine::MachineLock;
 use super::plan::service_table::port_probe;
+use super::plan::services::{DNS_PORT, DNS_SOCKET_PORT};
 use super::pods::{add_local_address, remove_local_address};
 use super::state::SharedNetwork;
 
-/// True if the agent leaves port 53 to other programs. The table of services then brings the queries to its sockets.
+/// Process name of the daemon.
+const DAEMON: &str = "trireme-dns";
+
+/// True if the daemon leaves port 53 to other programs. The table of services then brings the queries to its sockets.
 pub(super) static IS_MOVED: LazyLock<bool> =
     LazyLock::new(|| Kernel::open().is_ok_and(|mut kernel| kernel.takes(&port_probe())));
 
-/// Answers queries at the cluster's DNS addresses for as long as the agent runs. The addresses become the machine's own.
+/// Supervises the daemon at the cluster's DNS addresses for as long as the agent runs. The addresses become the machine's own.
 /// They are noted in `file`, so that [`remove`] finds them.
-pub(crate) async fn run(network: SharedNetwork, file: PathBuf) {
+pub(crate) async fn run(network: SharedNetwork, instance: String, file: PathBuf, events: EventRecorder) {
+    // Until a server responds, the daemon of the previous agent knows more.
     network.reached(1).await;
     let addresses: Vec<IpAddr> = {
         let state = network.read();
         let texts = state.settings.dns_addresses.iter();
         texts.filter_map(|text| text.parse().ok()).collect()
     };
+    if addresses.is_empty() {
+        return;
+    }
     let texts: Vec<String> = addresses.iter().map(ToString::to_string).collect();
     if let Err(error) = std::fs::write(&file, texts.join("\n")) {
         tracing::warn!(file = %file.display(), %error, "cannot note the DNS addresses");
     }
-    let mut servers = JoinSet::new();
-    // None of the addresses is asked for other names: the query would go in a circle.
-    let upstream = upstream::Upstream::new(addresses.clone());
-    for address in &addresses {
-        servers.spawn(trireme_task::boxed(server::run(
-            network.clone(),
-            upstream.clone(),
-            *address,
-        )));
-    }
+    let port = if *IS_MOVED { DNS_SOCKET_PORT } else { DNS_PORT };
+    let sockets: Vec<SocketAddr> = addresses.iter().map(|address| (*address, port).into()).collect();
+    tokio::join!(
+        keep_local(&addresses),
+        supervisor::run(&network, &instance, &sockets, events)
+    );
+}
+
+async fn keep_local(addresses: &[IpAddr]) {
     loop {
         // An agent of the same machine that was removed has taken its addresses along.
-        for address in &addresses {
+        for address in addresses {
             if let Err(error) = add_local_address(*address) {
                 tracing::warn!(%address, %error, "cannot add the DNS address to this machine; trying again");
             }
@@ -63,9 +73,15 @@ pub(crate) async fn run(network: SharedNetwork, file: PathBuf) {
     }
 }
 
-/// Removes the addresses that [`run`] has added.
+/// Removes the addresses and the lock file that [`run`] has added.
 pub(crate) fn remove(file: &Path) {
     let text = std::fs::read_to_string(file).unwrap_or_default();
+    let lock = supervisor::lock_name(&text.lines().map(str::to_owned).collect::<Vec<_>>());
+    if !text.is_empty()
+        && let Ok(Some(_held)) = MachineLock::try_acquire(&lock)
+    {
+        MachineLock::forget(&lock);
+    }
     for address in text.lines().filter_map(|line| line.parse().ok()) {
         if let Err(error) = remove_local_address(address) {
             tracing::warn!(%address, %error, "the DNS address remains on this machine");

@@ -1,93 +1,124 @@
-//! Listens for queries over UDP and TCP.
-//!
-//! Several agents on one machine share the address: the kernel gives each query to one of them, and to the others when one
-//! ends.
+//! The DNS daemon: listens for queries over UDP and TCP.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
+use nix::errno::Errno;
 use nix::sys::socket::{setsockopt, sockopt};
+use prost::Message as _;
 use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
-use tokio::time::timeout;
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use trireme_node_base::limits;
+use trireme_proto::v1::NetworkMessage;
 
 use super::permits::{Permit, Permits};
 use super::respond;
 use super::upstream::Upstream;
-use crate::plan::services::{DNS_PORT, DNS_SOCKET_PORT};
 use crate::state::SharedNetwork;
 
-/// Answers queries at the cluster's DNS address for as long as the agent runs. The address must be one of the machine's.
-pub(crate) async fn run(network: SharedNetwork, upstream: Upstream, address: IpAddr) {
-    let at = SocketAddr::new(address, if *super::IS_MOVED { DNS_SOCKET_PORT } else { DNS_PORT });
-    let mut was_told = false;
-    loop {
-        let (udp, tcp) = match (bind_udp(at), bind_tcp(at)) {
-            (Ok(udp), Ok(tcp)) => (udp, tcp),
-            (Err(error), _) | (_, Err(error)) => {
-                if !was_told {
-                    tracing::warn!(address = %at, %error, "cannot listen for DNS queries yet; trying again every second");
-                }
-                was_told = true;
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                continue;
-            }
-        };
-        tracing::info!(address = %at, "answering DNS queries");
-        was_told = false;
-        let udp = Arc::new(udp);
-        let error = tokio::select! {
-            Err(error) = serve_udp(&network, &upstream, &udp) => error,
-            Err(error) = serve_tcp(&network, &upstream, &tcp) => error,
-        };
-        tracing::warn!(address = %at, %error, "listening for DNS queries failed; starting again");
-    }
-}
-
-fn bind_udp(at: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::for_address(at), Type::DGRAM, None)?;
-    socket.set_reuse_port(true)?;
-    socket.set_nonblocking(true)?;
-    // The kernel's smaller default works, too.
-    let _ = setsockopt(&socket, sockopt::RcvBufForce, &limits::DNS_UDP_BUFFER_BYTES);
-    let _ = setsockopt(&socket, sockopt::SndBufForce, &limits::DNS_UDP_BUFFER_BYTES);
-    socket.bind(&at.into())?;
-    UdpSocket::from_std(socket.into())
-}
-
-fn bind_tcp(at: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if at.is_ipv4() {
-        TcpSocket::new_v4()?
-    } else {
-        TcpSocket::new_v6()?
+/// Runs the DNS daemon if an agent has started this process as one; returns `None` at once otherwise. A binary that embeds the agent
+/// must call this before it starts any thread.
+pub fn dns_main() -> Option<ExitCode> {
+    let network = SharedNetwork::default();
+    let apply = |message: Vec<u8>| {
+        network.receive(NetworkMessage::decode(prost::bytes::Bytes::from(message))?);
+        Ok(())
     };
-    socket.set_reuseaddr(true)?;
-    socket.set_reuseport(true)?;
-    socket.set_recv_buffer_size(limits::DNS_TCP_BUFFER_BYTES)?;
-    socket.set_send_buffer_size(limits::DNS_TCP_BUFFER_BYTES)?;
-    socket.bind(at)?;
-    socket.listen(limits::DNS_TCP_BACKLOG)
+    trireme_runtime::daemon::main(super::DAEMON, apply, |addresses, inherited| {
+        let sockets = listen(addresses, inherited)?;
+        // None of the addresses is asked for other names: the query would go in a circle.
+        let upstream = Upstream::new(addresses.iter().map(SocketAddr::ip).collect());
+        Ok(serve(&network, upstream, sockets))
+    })
 }
 
-async fn serve_udp(
-    network: &SharedNetwork,
-    upstream: &Upstream,
-    socket: &Arc<UdpSocket>,
-) -> io::Result<std::convert::Infallible> {
+/// Returns the sockets for each address. It prefers `inherited` ones: the queries in their queues would be lost otherwise.
+fn listen(
+    addresses: &[SocketAddr],
+    inherited: impl Iterator<Item = OwnedFd>,
+) -> io::Result<Vec<(UdpSocket, TcpListener)>> {
+    let is_listener =
+        |socket: &Socket| socket.r#type().ok() == Some(Type::DGRAM) || socket.is_listener().unwrap_or(false);
+    let describe = |socket: Socket| Some(((socket.local_addr().ok()?.as_socket()?, socket.r#type().ok()?), socket));
+    let inherited: Vec<_> = inherited
+        .map(Socket::from)
+        .filter(is_listener)
+        .filter_map(describe)
+        .collect();
+    let mut sockets = Vec::new();
+    for &at in addresses {
+        let open = |kind| match inherited.iter().find(|(found, _)| *found == (at, kind)) {
+            Some((_, socket)) => socket.try_clone(),
+            None => bind(at, kind),
+        };
+        match (open(Type::DGRAM), open(Type::STREAM)) {
+            (Ok(udp), Ok(tcp)) => sockets.push((UdpSocket::from_std(udp.into())?, TcpListener::from_std(tcp.into())?)),
+            // A kernel without IPv6 still serves IPv4.
+            (Err(error), _) if error.raw_os_error() == Some(Errno::EAFNOSUPPORT as i32) => {}
+            (Err(error), _) | (_, Err(error)) => {
+                return Err(io::Error::other(format!("cannot listen at {at}: {error}")));
+            }
+        }
+    }
+    Ok(sockets)
+}
+
+fn bind(at: SocketAddr, kind: Type) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(at), kind, None)?;
+    // A predecessor whose sockets could not be copied still listens.
+    socket.set_reuse_port(true)?;
+    // The address may not be on an interface yet. The option holds for IPv6, too.
+    setsockopt(&socket, sockopt::IpFreebind, &true)?;
+    socket.set_nonblocking(true)?;
+    if kind == Type::DGRAM {
+        // The kernel's smaller default works, too.
+        let _ = setsockopt(&socket, sockopt::RcvBufForce, &limits::DNS_UDP_BUFFER_BYTES);
+        let _ = setsockopt(&socket, sockopt::SndBufForce, &limits::DNS_UDP_BUFFER_BYTES);
+        socket.bind(&at.into())?;
+    } else {
+        socket.set_reuse_address(true)?;
+        socket.set_recv_buffer_size(limits::DNS_TCP_BUFFER_BYTES as usize)?;
+        socket.set_send_buffer_size(limits::DNS_TCP_BUFFER_BYTES as usize)?;
+        socket.bind(&at.into())?;
+        socket.listen(limits::DNS_TCP_BACKLOG.cast_signed())?;
+    }
+    Ok(socket)
+}
+
+/// Accepts queries until it is dropped. Accepted ones have their own tasks, which go on.
+async fn serve(network: &SharedNetwork, upstream: Upstream, sockets: Vec<(UdpSocket, TcpListener)>) {
+    let mut listeners = JoinSet::new();
+    for (udp, tcp) in sockets {
+        listeners.spawn(trireme_task::boxed(serve_udp(
+            network.clone(),
+            upstream.clone(),
+            Arc::new(udp),
+        )));
+        listeners.spawn(trireme_task::boxed(serve_tcp(network.clone(), upstream.clone(), tcp)));
+    }
+    listeners.join_next().await;
+}
+
+async fn serve_udp(network: SharedNetwork, upstream: Upstream, socket: Arc<UdpSocket>) {
     let (waiting, forwarded) = (Permits::default(), Permits::default());
     let mut buffer = vec![0; usize::from(limits::DNS_UDP_BYTES_MAX)];
     // This loop answers nothing itself: the kernel drops the queries of all clients if it falls behind.
     loop {
-        let (length, sender) = socket.recv_from(&mut buffer).await?;
+        let Ok((length, sender)) = socket.recv_from(&mut buffer).await else {
+            sleep(limits::DNS_RETRY_DELAY).await;
+            continue;
+        };
         let Some(place) = waiting.take(sender.ip()) else {
             continue;
         };
         let (query, forwarded) = (buffer[..length].to_vec(), forwarded.clone());
-        let (network, upstream, socket) = (network.clone(), upstream.clone(), Arc::clone(socket));
+        let (network, upstream, socket) = (network.clone(), upstream.clone(), Arc::clone(&socket));
         trireme_task::spawn(async move {
             place.wait_for_turn().await;
             drop(place);
@@ -102,14 +133,13 @@ async fn serve_udp(
     }
 }
 
-async fn serve_tcp(
-    network: &SharedNetwork,
-    upstream: &Upstream,
-    listener: &TcpListener,
-) -> io::Result<std::convert::Infallible> {
+async fn serve_tcp(network: SharedNetwork, upstream: Upstream, listener: TcpListener) {
     let permits = Permits::default();
     loop {
-        let (stream, client) = listener.accept().await?;
+        let Ok((stream, client)) = listener.accept().await else {
+            sleep(limits::DNS_RETRY_DELAY).await;
+            continue;
+        };
         let Some(permit) = permits.take(client.ip()) else {
             continue;
         };

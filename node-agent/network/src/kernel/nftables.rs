@@ -349,8 +349,6 @@ const ROUTE_LOCAL: u32 = 2;
 // Keys of `ct` expressions (`enum nft_ct_keys`).
 const CONNECTION_STATE: u32 = 0;
 const CONNECTION_STATUS: u32 = 2;
-const CONNECTION_DESTINATION_V4: u32 = 20;
-const CONNECTION_DESTINATION_V6: u32 = 22;
 // Bits of a connection's state and status.
 const STATE_ESTABLISHED: u32 = 1 << 1;
 const STATE_RELATED: u32 = 1 << 2;
@@ -422,8 +420,6 @@ impl Expressions<'_, '_> {
                 self.route(ROUTE_TYPE, ROUTE_TO_DESTINATION);
                 self.compare(EQUAL, &ROUTE_LOCAL.to_ne_bytes());
             }
-            Match::Answered => self.listener(),
-            Match::OpenedTo(address) => self.opened_to(*address),
             Match::Undelivered(address) => {
                 // The type "destination unreachable".
                 self.icmp_type(if address.is_ipv4() { 3 } else { 1 });
@@ -518,16 +514,6 @@ impl Expressions<'_, '_> {
         });
     }
 
-    /// Requires a program that listens at the packet's destination, and not at all addresses.
-    fn listener(&mut self) {
-        const IS_AT_ALL_ADDRESSES: u32 = 2;
-        self.add("socket", |socket| {
-            socket.number(1, IS_AT_ALL_ADDRESSES);
-            socket.number(2, REGISTER);
-        });
-        self.compare(EQUAL, &[0]);
-    }
-
     /// Loads a property of the route that `flags` choose.
     fn route(&mut self, property: u32, flags: u32) {
         self.add("fib", |fib| {
@@ -535,20 +521,6 @@ impl Expressions<'_, '_> {
             fib.number(2, property);
             fib.number(3, flags);
         });
-    }
-
-    fn opened_to(&mut self, address: std::net::IpAddr) {
-        const ORIGINAL_DIRECTION: u8 = 0;
-        let (key, address) = match address {
-            std::net::IpAddr::V4(address) => (CONNECTION_DESTINATION_V4, address.octets().to_vec()),
-            std::net::IpAddr::V6(address) => (CONNECTION_DESTINATION_V6, address.octets().to_vec()),
-        };
-        self.add("ct", |connection| {
-            connection.number(1, REGISTER);
-            connection.number(2, key);
-            connection.bytes(3, &[ORIGINAL_DIRECTION]);
-        });
-        self.compare(EQUAL, &address);
     }
 
     fn action(&mut self, action: &Action) {

@@ -15,7 +15,7 @@ use crate::lab::{Call, Lab, Reply, caller_address, serve};
 use crate::plan::cases::{A, B, C, D, Expected, NODE, OUTSIDE, address};
 use crate::plan::pod_table::PodPlan;
 use crate::plan::policy_worlds::{World, all_changes};
-use crate::plan::service_table::{ServicePlan, listener_probe};
+use crate::plan::service_table::{ServicePlan, port_probe};
 use crate::plan::table::Table;
 use crate::plan::{Protocol, cases};
 use crate::state::NetworkState;
@@ -224,8 +224,7 @@ fn a_service_has_addresses_of_both_families() {
     }
 }
 
-/// While the agent restarts, another node answers the DNS queries of its pods. No query is refused: programs would take that for an
-/// answer.
+/// No query over UDP is rejected while no daemon listens: clients would give up instead of retrying.
 #[test]
 fn dns_queries_find_a_server() {
     dns_queries_reach(53);
@@ -238,46 +237,25 @@ fn dns_queries_find_a_server_that_leaves_port_53_to_others() {
 
 fn dns_queries_reach(socket_port: u16) {
     const DNS: &str = "10.96.0.10";
-    const GATEWAY: &str = "10.200.1.1";
-    const OTHER_GATEWAY: &str = "10.200.2.1";
-    const RELAY_PORT: u16 = 10_053;
     let Some(lab) = Lab::new() else { return };
-    let is_known = lab.node.run(|| Kernel::open().unwrap().takes(&listener_probe()));
+    let is_known = lab.node.run(|| Kernel::open().unwrap().takes(&port_probe()));
     assert!(is_known && lab.node.command("nft list tables").is_empty());
     let mut plan = ServicePlan::new("here", TABLE_NAME)
-        .relay_dns(true)
+        .untrack_dns()
         .move_dns(socket_port != 53)
         .guard_tunnel(8472);
     plan.update(&cases::state([]), &all_changes(), &BTreeSet::from([address(NODE)]));
     write_plan(&lab, plan.tables_mut());
     lab.node.command(&format!("ip address add {DNS}/32 dev lo"));
-    let query = |from, to, port, protocol| Call {
-        from,
-        to: SocketAddr::new(address(to), port),
-        protocol,
-    };
-    let over_udp = [(A, DNS, 53), (NODE, DNS, 53), (C, GATEWAY, RELAY_PORT)];
-    let over_udp = over_udp.map(|(from, to, port)| query(from, to, port, Protocol::Udp));
-    let over_tcp = query(A, DNS, 53, Protocol::Tcp);
-    let answer = |server, client| Reply::From(address(server), address(client));
-    assert_eq!(lab.call(&over_udp), [Reply::Silence, Reply::Silence, Reply::Silence]);
-
-    lab.elsewhere
-        .command(&format!("ip address add {OTHER_GATEWAY}/32 dev eth0"));
-    lab.elsewhere
-        .run(|| serve(SocketAddr::new(address(OTHER_GATEWAY), RELAY_PORT)));
-    let relayed = answer(OTHER_GATEWAY, A);
-    assert_eq!(lab.call(&over_udp), [relayed.clone(), Reply::Silence, Reply::Silence]);
-    assert_eq!(lab.call(&[over_tcp]), [relayed]);
+    let to = SocketAddr::new(address(DNS), 53);
+    let queries = |protocol| [A, NODE].map(|from| Call { from, to, protocol });
+    assert_eq!(lab.call(&queries(Protocol::Udp)), [Reply::Silence, Reply::Silence]);
 
     lab.node.run(move || serve(SocketAddr::new(address(DNS), socket_port)));
-    assert_eq!(lab.call(&over_udp), [answer(DNS, A), answer(DNS, DNS), answer(DNS, C)]);
-    let others =
-        [(NODE, DNS, 53), (C, GATEWAY, RELAY_PORT)].map(|(from, to, port)| query(from, to, port, Protocol::Tcp));
-    assert_eq!(lab.call(&others), [answer(DNS, DNS), answer(DNS, C)]);
-    assert_eq!(lab.call(&[over_tcp]), [answer(DNS, A)]);
-    let listing = lab.node.command("nft list ruleset");
-    assert!(listing.contains("socket wildcard 0"), "{listing}");
+    let responses = [A, DNS].map(|client| Reply::From(address(DNS), address(client)));
+    for protocol in [Protocol::Udp, Protocol::Tcp] {
+        assert_eq!(lab.call(&queries(protocol)), responses);
+    }
 }
 
 /// A firewall that stops pods is found until it has a rule for them.

@@ -10,7 +10,7 @@ use trireme_proto::v1::{NetworkEndpoint, NetworkNode, NetworkService, NetworkSer
 
 use super::Protocol;
 use super::service_table::ServicePlan;
-use super::services::{LocalNodes, dns_fronts};
+use super::services::LocalNodes;
 use super::walk::{Machine, Outcome, Packet};
 use crate::state::{Changes, NetworkState};
 
@@ -124,7 +124,6 @@ pub(crate) fn state(services: impl IntoIterator<Item = NetworkService>) -> Netwo
             addresses: vec![address.into()],
             pod_cidrs: vec![range.into()],
             zone: zone.into(),
-            answers_dns: true,
             ..NetworkNode::default()
         };
         (name.to_owned(), node)
@@ -446,52 +445,6 @@ fn protocols_are_served_apart() {
             assert_eq!(found, expected_outcomes(&expected), "{known:?} of {kept:?}");
         }
     }
-}
-
-#[test]
-fn each_node_answers_for_as_many_others() {
-    let mut nodes = state([]).nodes;
-    for number in 3..8 {
-        let name = format!("node-{number}");
-        let node = NetworkNode {
-            name: name.clone(),
-            pod_cidrs: vec![format!("10.200.{number}.0/24")],
-            answers_dns: true,
-            ..NetworkNode::default()
-        };
-        nodes.insert(name, node);
-    }
-    let server = address("10.96.0.10");
-    let mut asked = std::collections::BTreeMap::<SocketAddr, usize>::new();
-    for name in nodes.keys() {
-        let local = LocalNodes::find(&nodes, name, &BTreeSet::new());
-        let fronts = dns_fronts(&nodes, name, &local, &[server]);
-        let own = fronts.iter().find(|(front, _)| front.address != server).unwrap().0;
-        let relays = fronts.into_iter().filter(|(front, _)| front.address == server);
-        for relay in relays.flat_map(|(_, target)| target.endpoints) {
-            assert_ne!(relay, SocketAddr::new(own.address, own.port), "{name}");
-            *asked.entry(relay).or_default() += 1;
-        }
-    }
-    // Three others, over UDP and TCP.
-    assert!(
-        asked.len() == nodes.len() && asked.values().all(|count| *count == 6),
-        "{asked:?}"
-    );
-}
-
-#[test]
-fn a_node_that_does_not_answer_for_others_is_not_asked() {
-    let mut nodes = state([]).nodes;
-    let server = address("10.96.0.10");
-    let mut is_asked = || {
-        let local = LocalNodes::find(&nodes, "here", &BTreeSet::new());
-        let fronts = dns_fronts(&nodes, "here", &local, &[server]);
-        // One of an older version, or one with another network plugin.
-        nodes.values_mut().for_each(|node| node.answers_dns = false);
-        fronts.iter().any(|(front, _)| front.address == server)
-    };
-    assert_eq!([is_asked(), is_asked()], [true, false]);
 }
 
 #[test]

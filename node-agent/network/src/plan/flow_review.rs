@@ -48,8 +48,8 @@ impl<'a> FlowReview<'a> {
         }
     }
 
-    /// True if the policies would not let the connection begin now. It was opened to `opened_to`.
-    pub(crate) fn forbids(&mut self, packet: Packet, opened_to: IpAddr, is_open: bool) -> bool {
+    /// True if the policies would not let the connection begin now.
+    pub(crate) fn forbids(&mut self, packet: Packet, is_open: bool) -> bool {
         let family = Family::of(packet.source);
         let Some(table) = self.plan.tables().find(|table| table.family == family) else {
             return false;
@@ -68,7 +68,7 @@ impl<'a> FlowReview<'a> {
                 self.skipped += 1;
                 return false;
             }
-            let (is_forwarded, rules) = forward(table, direction, packet, opened_to);
+            let (is_forwarded, rules) = forward(table, direction, packet);
             *compared += rules;
             !is_forwarded
         })

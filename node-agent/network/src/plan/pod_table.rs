@@ -509,7 +509,7 @@ impl FamilyPlan {
             let others = Direction::ALL.into_iter().find(|other| *other != direction);
             let others = others.into_iter().flat_map(profiles);
             let others: Vec<&String> = others.map(|(_, name)| name).collect();
-            self.write_direction(state, direction, &own, &others);
+            self.write_direction(direction, &own, &others);
         }
         for (name, rules) in &chains {
             let is_same = self.table.chains().get(name).is_some_and(|chain| chain.rules == *rules);
@@ -537,7 +537,7 @@ impl FamilyPlan {
     }
 
     /// Writes the chain that the kernel calls for connections in a direction.
-    fn write_direction(&mut self, state: &NetworkState, direction: Direction, own: &[&String], others: &[&String]) {
+    fn write_direction(&mut self, direction: Direction, own: &[&String], others: &[&String]) {
         let priority = match direction {
             Direction::Egress => PRIORITY_EGRESS,
             Direction::Ingress => PRIORITY_INGRESS,
@@ -555,11 +555,6 @@ impl FamilyPlan {
             Rule::new([Match::KnownConnection], Action::Accept),
             Rule::new([is_itself()], Action::Accept),
         ];
-        if direction == Direction::Egress {
-            let is_query = dns_addresses(state, self.table.family).map(Match::OpenedTo);
-            let rules_of_dns = is_query.map(|condition| Rule::new([condition], Action::Accept));
-            rules.extend(rules_of_dns.map(|rule| rule.comment("DNS queries that another node answers")));
-        }
         // The far end of a connection that a policy has ended goes on sending. That must not open it again.
         rules.extend(others.iter().map(|name| {
             let matches = [is_in(direction.own(), name), Match::MidStream];

@@ -253,7 +253,7 @@ fn plan_allows(plan: &PodPlan, from: &str, to: &str, protocol: Protocol, port: u
         protocol,
         is_from_host: false,
     };
-    is_forwarded(plan.tables().next().unwrap(), packet, packet.destination.ip())
+    is_forwarded(plan.tables().next().unwrap(), packet)
 }
 
 #[test]
@@ -316,36 +316,6 @@ fn a_peer_that_leaves_its_set_loses_access() {
             plan.take_flow_changes().is_some(),
             !is_member,
             "flows that lost their permission are looked for"
-        );
-    }
-}
-
-/// While a node's agent restarts, another node answers its pods' DNS queries. Pods may always ask their own node.
-#[test]
-fn names_are_found_whatever_policies_say() {
-    let mut world = World::new(0);
-    let isolated = NetworkPolicyRules {
-        namespace: "default".into(),
-        name: "alone".into(),
-        pod_selector: Some(LabelSelector::default()),
-        isolates_egress: true,
-        ..NetworkPolicyRules::default()
-    };
-    world.state.policies = [(("default".to_owned(), "alone".to_owned()), isolated)].into();
-    let mut plan = PodPlan::new("node");
-    plan.update(&world.state, &all_changes(), &world.pods);
-    let packet = Packet {
-        source: address(A),
-        destination: SocketAddr::new(address("10.200.2.1"), 53),
-        protocol: Protocol::Udp,
-        is_from_host: false,
-    };
-    for (opened_to, is_allowed) in [("10.96.0.10", true), ("10.200.2.1", false)] {
-        let table = plan.tables().next().unwrap();
-        assert_eq!(
-            is_forwarded(table, packet, address(opened_to)),
-            is_allowed,
-            "{opened_to}"
         );
     }
 }
@@ -487,7 +457,7 @@ fn a_policy_cannot_take_the_place_of_another_by_its_name() {
             protocol: Protocol::Tcp,
             is_from_host: false,
         };
-        is_forwarded(plan.tables().next().unwrap(), packet, address(C))
+        is_forwarded(plan.tables().next().unwrap(), packet)
     });
     assert_eq!(is_allowed, [true, false]);
 }
@@ -631,7 +601,7 @@ fn each_namespace_has_its_own_limit_for_the_review_of_connections() {
             protocol: Protocol::Tcp,
             is_from_host: false,
         };
-        review.forbids(packet, address(to), is_open)
+        review.forbids(packet, is_open)
     });
     assert_eq!((ended, review.skipped), ([true, false, true, true, true, true], 2));
 }

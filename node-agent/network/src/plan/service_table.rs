@@ -10,7 +10,7 @@ use std::sync::Arc;
 use trireme_proto::v1::NetworkSettings;
 
 use super::Protocol;
-use super::services::{DNS_PORT, DNS_SOCKET_PORT, Front, LocalNodes, Target, dns_fronts, fronts};
+use super::services::{DNS_PORT, DNS_SOCKET_PORT, Front, LocalNodes, Target, fronts};
 use super::table::{
     Action, Base, BaseKind, Bytes, BytesBuilder, FRONT, Family, Field, Hook, Match, Rule, SetKind, Table,
     endpoint_bytes,
@@ -46,20 +46,12 @@ const PRIORITY_REFUSE: i32 = -90;
 const PRIORITY_UNDELIVERED: i32 = 0;
 const PRIORITY_MASQUERADE: i32 = 100;
 
-/// Namespace and name of a service. Both are empty for the fronts of DNS servers.
+/// Namespace and name of a service.
 type Owner = Arc<(String, String)>;
-
-/// A table that only those kernels take which can tell whether a program listens.
-pub(crate) fn listener_probe() -> Table {
-    probe(Rule::new([Match::Answered], Action::Return))
-}
 
 /// A table that only those kernels take which let this process change ports.
 pub(crate) fn port_probe() -> Table {
-    probe(Rule::new([], Action::SetPort(DNS_SOCKET_PORT)))
-}
-
-fn probe(rule: Rule) -> Table {
+    let rule = Rule::new([], Action::SetPort(DNS_SOCKET_PORT));
     let mut table = Table::new(Family::V4, "trireme-probe", "Trireme tries what the kernel knows");
     table.set_chain("probe", None, vec![rule]);
     table
@@ -69,8 +61,7 @@ fn probe(rule: Rule) -> Table {
 #[derive(Debug)]
 pub(crate) struct ServicePlan {
     node: String,
-    answers_others: bool,
-    finds_listeners: bool,
+    untracks_dns: bool,
     moves_dns: bool,
     tunnel_port: Option<u16>,
     settings: NetworkSettings,
@@ -101,9 +92,9 @@ struct Shape {
     pod_cidrs: Vec<AddressRange>,
     local_pod_cidrs: Vec<AddressRange>,
     dns_addresses: Vec<IpAddr>,
-    /// Other nodes answer DNS queries while no agent does so here.
-    relays_dns: bool,
-    /// The agent listens at [`DNS_SOCKET_PORT`].
+    /// Pods' DNS queries over UDP bypass conntrack.
+    untracks_dns: bool,
+    /// The DNS daemon listens at [`DNS_SOCKET_PORT`].
     moves_dns: bool,
     /// UDP port of the tunnel between nodes; `None` if the cluster has no other machine.
     tunnel_port: Option<u16>,
@@ -143,8 +134,7 @@ impl ServicePlan {
     pub(crate) fn new(node: &str, table: &str) -> Self {
         Self {
             node: node.to_owned(),
-            answers_others: false,
-            finds_listeners: false,
+            untracks_dns: false,
             moves_dns: false,
             tunnel_port: None,
             settings: NetworkSettings::default(),
@@ -156,10 +146,9 @@ impl ServicePlan {
         }
     }
 
-    /// Takes DNS queries of other nodes, and lets other nodes answer while no agent does so on this machine. The latter needs a
-    /// kernel that takes [`listener_probe`]. The agents must connect the pods.
-    pub(crate) fn relay_dns(mut self, finds_listeners: bool) -> Self {
-        (self.answers_others, self.finds_listeners) = (true, finds_listeners);
+    /// Lets pods' DNS queries over UDP bypass conntrack. Only for the built-in CNI plugin: others may depend on conntrack.
+    pub(crate) fn untrack_dns(mut self) -> Self {
+        self.untracks_dns = true;
         self
     }
 
@@ -243,13 +232,12 @@ impl ServicePlan {
             self.close_ranges(&(machine | &nodes));
             self.update_tunnel(&nodes, machine);
             self.update_announced(state);
-            self.update_dns(state);
         }
         if is_complete {
             let known = self
                 .owned
                 .keys()
-                .filter(|owner| !state.services.contains_key(&***owner) && **owner != Owner::default());
+                .filter(|owner| !state.services.contains_key(&***owner));
             let gone: Vec<Owner> = known.cloned().collect();
             for owner in gone {
                 self.set_fronts(&owner, BTreeMap::new());
@@ -295,26 +283,13 @@ impl ServicePlan {
             let addresses = dns_addresses.iter().filter(|address| Family::of(**address) == family);
             shape.dns_addresses = addresses.copied().collect();
             shape.moves_dns = self.moves_dns && !shape.dns_addresses.is_empty();
-            shape.relays_dns = self.finds_listeners && !shape.dns_addresses.is_empty();
+            shape.untracks_dns = self.untracks_dns && !shape.dns_addresses.is_empty();
         }
     }
 
     fn dns_addresses(&self) -> Vec<IpAddr> {
         let addresses = self.tables.iter().flat_map(|family| &family.shape.dns_addresses);
         addresses.copied().collect()
-    }
-
-    fn update_dns(&mut self, state: &NetworkState) {
-        if !self.answers_others {
-            return;
-        }
-        let servers = self.dns_addresses();
-        let mut wanted = dns_fronts(&state.nodes, &self.node, &self.local, &servers);
-        if !self.finds_listeners {
-            wanted.retain(|(front, _)| !servers.contains(&front.address));
-        }
-        let wanted = wanted.into_iter().map(|(front, target)| (front, Arc::new(target)));
-        self.set_fronts(&Owner::default(), wanted.collect());
     }
 
     /// Notes the addresses that this machine has for load balancers only.
@@ -360,7 +335,7 @@ impl ServicePlan {
         let service = state.services.get(name);
         let wanted = service.map(|service| fronts(service, &self.local)).unwrap_or_default();
         let own_dns = self.dns_addresses();
-        // The agent itself answers at the DNS addresses.
+        // The DNS daemon answers at the DNS addresses.
         let wanted = wanted
             .into_iter()
             .filter(|(front, _)| !own_dns.contains(&front.address))
@@ -632,12 +607,10 @@ impl FamilyTable {
             .collect();
         mark_rules.push(Rule::new([], mark_masquerade()));
         table.set_chain("mark-unless-pod", None, mark_rules);
-        let mut arriving = write_dns_chains(table, &shape);
-        arriving.extend(
-            is_local.map(|condition| {
-                Rule::new([condition], Action::Goto("services".into())).comment("pods of this machine")
-            }),
-        );
+        write_dns_chains(table, &shape);
+        let mut arriving: Vec<Rule> = is_local
+            .map(|condition| Rule::new([condition], Action::Goto("services".into())).comment("pods of this machine"))
+            .collect();
         let other_pods = shape.pod_cidrs.iter().map(|range| {
             Rule::new([from(*range)], Action::Goto("from-elsewhere".into())).comment("pods of other machines")
         });
@@ -657,7 +630,7 @@ impl FamilyTable {
         write_tunnel_chains(table, &shape);
         let undelivered = shape.dns_addresses.iter().map(|address| {
             let rule = Rule::new([Match::Undelivered(*address)], Action::Drop);
-            rule.comment("while the agent restarts, DNS clients must ask again, not give up")
+            rule.comment("while the DNS daemon restarts, clients must ask again, not give up")
         });
         table.set_chain(
             "dns-output",
@@ -791,8 +764,8 @@ fn client_rules(shape: &Shape) -> Vec<Rule> {
     rules
 }
 
-/// Writes the chains that bring DNS queries to the agent. Returns the rules that keep answered queries from other nodes.
-fn write_dns_chains(table: &mut Table, shape: &Shape) -> Vec<Rule> {
+/// Writes the chains that bring DNS queries to the daemon.
+fn write_dns_chains(table: &mut Table, shape: &Shape) {
     let base = |hook, priority| {
         Some(Base {
             kind: BaseKind::Filter,
@@ -800,13 +773,16 @@ fn write_dns_chains(table: &mut Table, shape: &Shape) -> Vec<Rule> {
             priority,
         })
     };
-    let servers = || shape.dns_addresses.iter().copied().map(AddressRange::single);
-    let (mut to_socket, mut back, mut from_socket) = (Vec::new(), Vec::new(), Vec::new());
-    for server in servers().filter(|_| shape.moves_dns) {
+    let servers = shape.dns_addresses.iter().copied().map(AddressRange::single);
+    let (mut to_socket, mut from_socket) = (Vec::new(), Vec::new());
+    for server in servers.filter(|_| shape.moves_dns) {
         for protocol in [Protocol::Udp, Protocol::Tcp] {
-            let query = |port| [to(server, false), Match::Protocol(protocol), Match::Ports(port, port)];
-            to_socket.push(Rule::new(query(DNS_PORT), Action::SetPort(DNS_SOCKET_PORT)));
-            back.push(Rule::new(query(DNS_SOCKET_PORT), Action::SetPort(DNS_PORT)));
+            let query = [
+                to(server, false),
+                Match::Protocol(protocol),
+                Match::Ports(DNS_PORT, DNS_PORT),
+            ];
+            to_socket.push(Rule::new(query, Action::SetPort(DNS_SOCKET_PORT)));
             let answer = [
                 from(server),
                 Match::Protocol(protocol),
@@ -816,35 +792,18 @@ fn write_dns_chains(table: &mut Table, shape: &Shape) -> Vec<Rule> {
         }
     }
     if shape.moves_dns {
-        table.set_chain(
-            "to-dns-socket",
-            base(Hook::Input, PRIORITY_TO_DNS_SOCKET),
-            to_socket.clone(),
-        );
+        table.set_chain("to-dns-socket", base(Hook::Input, PRIORITY_TO_DNS_SOCKET), to_socket);
         table.set_chain(
             "from-dns-socket",
             base(Hook::Output, PRIORITY_FROM_DNS_SOCKET),
             from_socket,
         );
     }
-    if !shape.relays_dns {
-        return Vec::new();
+    if shape.untracks_dns {
+        for (name, hook) in [("queries", Hook::Prerouting), ("answers", Hook::Output)] {
+            table.set_chain(name, base(hook, PRIORITY_GUARD), untracked_rules(shape, hook));
+        }
     }
-    // The kernel finds a listener by the packet's present port.
-    let at_socket = |rules| [to_socket.clone(), rules, back.clone()].concat();
-    let queries = at_socket(untracked_rules(shape, Hook::Prerouting));
-    table.set_chain("queries", base(Hook::Prerouting, PRIORITY_GUARD), queries);
-    table.set_chain(
-        "answers",
-        base(Hook::Output, PRIORITY_GUARD),
-        untracked_rules(shape, Hook::Output),
-    );
-    table.set_chain("answered", None, back.clone());
-    let answered = servers().map(|server| {
-        let rule = Rule::new([to(server, false), Match::Answered], Action::Goto("answered".into()));
-        rule.comment("the agent answers DNS queries; else other nodes do")
-    });
-    at_socket(answered.collect())
 }
 
 /// Leaves DNS queries alone.
@@ -852,19 +811,18 @@ fn dns_rules(shape: &Shape) -> Vec<Rule> {
     let addresses = shape.dns_addresses.iter();
     let rule = |address: &IpAddr| Rule::new([to(AddressRange::single(*address), false)], Action::Return);
     addresses
-        .map(|address| rule(address).comment("the agent answers DNS queries"))
+        .map(|address| rule(address).comment("this node answers DNS queries"))
         .collect()
 }
 
-/// Keeps the kernel from remembering DNS queries that the agent answers. Else a client that asks again from the same port could
-/// not reach another node, and there are so many that they would displace connections.
+/// Keeps DNS queries out of the conntrack table. There are so many that they would displace connections.
 fn untracked_rules(shape: &Shape, hook: Hook) -> Vec<Rule> {
     let mut rules = Vec::new();
     for server in shape.dns_addresses.iter().copied().map(AddressRange::single) {
         for pods in &shape.local_pod_cidrs {
             let is_udp = Match::Protocol(Protocol::Udp);
             let matches = match hook {
-                Hook::Prerouting => vec![from(*pods), to(server, false), is_udp, Match::Answered],
+                Hook::Prerouting => vec![from(*pods), to(server, false), is_udp],
                 _ => vec![from(server), to(*pods, false), is_udp],
             };
             rules.push(Rule::new(matches, Action::Untrack));

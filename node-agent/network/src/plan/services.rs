@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::ops::Bound;
 
 use trireme_proto::v1::{NetworkEndpoint, NetworkNode, NetworkService, NetworkServicePort};
 
@@ -13,13 +12,9 @@ use crate::range::AddressRange;
 
 /// Port of DNS servers.
 pub(crate) const DNS_PORT: u16 = 53;
-/// Port of the agent's own DNS sockets. At 53, they would exclude a name server that listens on all addresses of the machine. Only
+/// Port of the DNS daemon's sockets. At 53, they would exclude a name server that listens on all addresses of the machine. Only
 /// root can open this port, and clients of NFS and RPC use none below 512.
 pub(crate) const DNS_SOCKET_PORT: u16 = 253;
-/// Port at which a node gets DNS queries of others. No program listens there: the kernel changes it to 53.
-const DNS_RELAY_PORT: u16 = 10_053;
-/// Number of nodes that share the DNS queries of one whose agent does not run.
-const DNS_RELAYS_MAX: usize = 3;
 
 /// An address at which a service or a pod answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -193,61 +188,6 @@ pub(crate) fn fronts(service: &NetworkService, local: &LocalNodes) -> Vec<(Front
     ports
         .flat_map(|(index, port)| fronts_of_port(service, local, &balanced, index, port))
         .collect()
-}
-
-/// Fronts by which other nodes answer DNS queries in place of this machine, and this machine in place of others. A node gets
-/// the queries of others at its address in the range of its pods. `servers` are the cluster's DNS addresses.
-pub(crate) fn dns_fronts(
-    nodes: &BTreeMap<String, NetworkNode>,
-    own_name: &str,
-    local: &LocalNodes,
-    servers: &[IpAddr],
-) -> Vec<(Front, Target)> {
-    // Each node asks those that follow it, so every node has as many to answer for.
-    let following = nodes.range::<str, _>((Bound::Excluded(own_name), Bound::Unbounded));
-    let others = following.chain(nodes.range::<str, _>((Bound::Unbounded, Bound::Excluded(own_name))));
-    let others = others.filter(|(name, node)| node.answers_dns && !local.names.contains(*name));
-    let others = others.flat_map(|(_, node)| range::parse_all(&node.pod_cidrs));
-    let mut fronts = Vec::new();
-    for server in servers {
-        let gateway = |range: AddressRange| range.gateway().filter(|address| address.is_ipv4() == server.is_ipv4());
-        let own: Vec<IpAddr> = local.pod_cidrs.iter().copied().filter_map(gateway).collect();
-        // Pods have no addresses of this family.
-        if own.is_empty() {
-            continue;
-        }
-        let own_server = vec![SocketAddr::new(*server, DNS_PORT)];
-        let relays: BTreeSet<SocketAddr> = others
-            .clone()
-            .filter_map(gateway)
-            .take(DNS_RELAYS_MAX)
-            .map(|address| SocketAddr::new(address, DNS_RELAY_PORT))
-            .collect();
-        for protocol in [Protocol::Udp, Protocol::Tcp] {
-            let mut put = |address, port, is_external, endpoints: Vec<SocketAddr>| {
-                let front = Front {
-                    address,
-                    protocol,
-                    port,
-                };
-                let target = Target {
-                    is_external,
-                    is_served: true,
-                    serving: endpoints.clone(),
-                    endpoints,
-                    ..Target::default()
-                };
-                fronts.push((front, target));
-            };
-            for address in &own {
-                put(*address, DNS_RELAY_PORT, true, own_server.clone());
-            }
-            if !relays.is_empty() {
-                put(*server, DNS_PORT, false, relays.iter().copied().collect());
-            }
-        }
-    }
-    fronts
 }
 
 /// Rounds a timeout of session affinity up to one of 256 values. Each value takes a chain that stays, and a rule that every new

@@ -269,10 +269,6 @@ pub(crate) enum Match {
     Translated,
     /// The destination is an address of this machine.
     ToThisMachine,
-    /// A program on this machine listens at exactly the destination. Packets that the machine sends do not tell.
-    Answered,
-    /// The connection was opened to this address, wherever it goes now.
-    OpenedTo(IpAddr),
     /// The packet tells (by ICMP) that one to this address could not be delivered.
     Undelivered(IpAddr),
     /// The packet is an ICMP message of this type.

@@ -43,8 +43,6 @@ pub(crate) enum Outcome {
 pub(crate) struct Machine {
     /// The machine's own addresses.
     pub(crate) addresses: BTreeSet<IpAddr>,
-    /// Addresses at which programs of the machine listen.
-    pub(crate) listeners: BTreeSet<SocketAddr>,
     /// Draws a number below its argument.
     pub(crate) random: Box<dyn FnMut(u32) -> u32 + Send>,
     /// Elements that rules stored, by the name of the map and the key.
@@ -52,11 +50,10 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// A machine with these addresses on which no process listens, and whose random numbers are all 0.
+    /// A machine with these addresses, whose random numbers are all 0.
     pub(crate) fn new(addresses: impl IntoIterator<Item = IpAddr>) -> Self {
         Self {
             addresses: addresses.into_iter().collect(),
-            listeners: BTreeSet::new(),
             random: Box::new(|_| 0),
             remembered: BTreeMap::new(),
         }
@@ -68,7 +65,6 @@ impl Machine {
         let tables: Vec<&Table> = tables.iter().copied().filter(|table| table.family == family).collect();
         let mut flow = Flow {
             packet,
-            opened_to: packet.destination.ip(),
             mark: 0,
             is_untracked: false,
             is_redirected: false,
@@ -95,19 +91,18 @@ impl Machine {
     }
 }
 
-/// True if the chains for passed-on packets let a new connection through to where it goes now. It was opened to `opened_to`.
-pub(crate) fn is_forwarded(table: &Table, packet: Packet, opened_to: IpAddr) -> bool {
+/// True if the chains for passed-on packets let a new connection through to where it goes now.
+pub(crate) fn is_forwarded(table: &Table, packet: Packet) -> bool {
     Direction::ALL
         .into_iter()
-        .all(|direction| forward(table, direction, packet, opened_to).0)
+        .all(|direction| forward(table, direction, packet).0)
 }
 
 /// Does the same for the policies of one direction, and also returns the number of compared rules outside the base chains.
-pub(crate) fn forward(table: &Table, direction: Direction, packet: Packet, opened_to: IpAddr) -> (bool, usize) {
+pub(crate) fn forward(table: &Table, direction: Direction, packet: Packet) -> (bool, usize) {
     let mut machine = Machine::new([]);
     let mut flow = Flow {
         packet,
-        opened_to,
         mark: 0,
         is_untracked: false,
         is_redirected: false,
@@ -133,7 +128,6 @@ enum End {
 
 struct Flow<'a> {
     packet: Packet,
-    opened_to: IpAddr,
     mark: u32,
     is_untracked: bool,
     is_redirected: bool,
@@ -279,8 +273,6 @@ impl Flow<'_> {
             Match::NextHopFits { .. } => true,
             Match::Redirected | Match::Translated => self.is_redirected,
             Match::ToThisMachine => self.machine.addresses.contains(&self.packet.destination.ip()),
-            Match::Answered => self.machine.listeners.contains(&self.packet.destination),
-            Match::OpenedTo(address) => self.opened_to == *address,
             Match::NotFromLoopback => !self.packet.is_from_host,
             Match::Marked(bits) => self.mark & bits == *bits,
             Match::AnyMark => self.mark != 0,
