@@ -182,12 +182,18 @@ pub(crate) enum Command {
     /// Supervise one container; started only by agents
     #[command(hide = true)]
     Shim(command::shim::ShimArgs),
+    /// Forward connections to a ready server of a local cluster; started only by `up`
+    #[command(hide = true)]
+    Balancer(crate::local::balancer::BalancerArgs),
 }
 
 impl Command {
     /// Returns true for long-running programs with their own log.
     pub(crate) fn is_daemon(&self) -> bool {
-        matches!(self, Self::Server(_) | Self::Agent(_) | Self::Shim(_))
+        matches!(
+            self,
+            Self::Server(_) | Self::Agent(_) | Self::Shim(_) | Self::Balancer(_)
+        )
     }
 }
 

@@ -167,7 +167,7 @@ fn state_of(status: StatusCode, text: &str) -> State {
 }
 
 /// Asks the server for its readiness, as a client would.
-async fn probe(address: &str, data_dir: &Path) -> Result<(StatusCode, String)> {
+pub(crate) async fn probe(address: &str, data_dir: &Path) -> Result<(StatusCode, String)> {
     let authority = tokio::fs::read_to_string(data_dir.join(AUTHORITY)).await?;
     let connector = Connector::trusting(&authority, None, Some(SERVER_NAME.to_owned()))?;
     fetch(&connector, address, "/readyz", limits::READINESS_MAX_BYTES).await

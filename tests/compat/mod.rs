@@ -11,6 +11,7 @@ mod kube_rs;
 pub(crate) mod kubectl;
 mod manifests;
 mod needed;
+mod one_address;
 mod prometheus;
 mod python;
 mod s3;

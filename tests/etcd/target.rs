@@ -193,7 +193,8 @@ impl Trireme {
         let program = program();
         ensure!(program.is_file(), "{} is not built", program.display());
         let directory = tempfile::Builder::new().prefix("trireme-test.").tempdir()?;
-        let base_port = free_ports(PORTS)?;
+        // The load balancer has the port below.
+        let base_port = free_ports(PORTS + 1)? + 1;
         let trireme = Self { program, directory };
         let base_port = base_port.to_string();
         let servers = SERVERS.to_string();

@@ -124,7 +124,8 @@ impl Cluster {
             options.trireme.display()
         );
         let directory = tempfile::Builder::new().prefix("trireme-test.").tempdir()?;
-        let base_port = free_ports(options.servers * 2)?;
+        // The load balancer has the port below.
+        let base_port = free_ports(options.servers * 2 + 1)? + 1;
         let (number, ranges) = reserve("ranges", 1..=u8::MAX)?;
         if !options.flags.iter().any(|flag| flag.ends_with("-cidr")) {
             options.flags.extend(range_flags(number));

@@ -17,7 +17,7 @@ use super::reserve::reserve;
 
 /// All ports for tests. They lie below those that Linux gives to outgoing connections.
 const PORTS: Range<u16> = 20_000..32_000;
-/// Ports in one block. A cluster takes at most 21.
+/// Ports in one block. A cluster takes at most 22.
 const BLOCK_PORTS: u16 = 200;
 
 /// The ports of this process.

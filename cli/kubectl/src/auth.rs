@@ -154,7 +154,14 @@ async fn create_kubeconfig(args: &KubeconfigArgs, session: &Session) -> Result<(
         credentials.servers
     };
     let ca_pem = &credentials.ca_pem;
-    let kubeconfig = Kubeconfig::new("trireme", &args.user, &servers, ca_pem, &credentials.identity);
+    let mut kubeconfig = Kubeconfig::new("trireme", &args.user, &servers, ca_pem, &credentials.identity);
+    // The servers do not know of a load balancer or a DNS name in front of them.
+    let in_use = connection.link().await?.endpoint;
+    if let Some(address) = &connection.config().balancer {
+        kubeconfig.set_balancer(address)?;
+    } else if !servers.contains(&in_use) {
+        kubeconfig.set_servers(&[vec![in_use], servers].concat())?;
+    }
     let Some(path) = &args.output else {
         return print(&kubeconfig.to_yaml());
     };

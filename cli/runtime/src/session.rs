@@ -160,6 +160,7 @@ impl Session {
         let named = args.servers();
         if !named.is_empty() {
             config.endpoints = named;
+            config.balancer = None;
         }
         if let Some(named) = args.acts_as()? {
             config.acts_as = named;

@@ -72,6 +72,7 @@ async fn verb(cli: Cli) -> Result<()> {
     };
     match command {
         Command::Up(args) => up::run(args).await,
+        Command::Balancer(args) => crate::local::balancer::run(args).await,
         Command::Down(args) => down::run(args).await,
         Command::Install(args) => install::run(args).await,
         Command::Uninstall(args) => uninstall::run(args).await,
@@ -161,6 +162,7 @@ async fn with_cluster(command: Command, connect: &ConnectArgs) -> Result<()> {
         Command::Token(args) => trireme_kubectl::token::run(args, &session).await,
         Command::Debug(args) => debug::run(args, &session).await,
         Command::Up(_)
+        | Command::Balancer(_)
         | Command::Down(_)
         | Command::Install(_)
         | Command::Uninstall(_)

@@ -59,8 +59,8 @@ pub(crate) struct UpArgs {
     /// Address ranges of a new cluster's services, as for `trireme server` (default: depends on --data-dir)
     #[arg(long, value_name = "CIDR")]
     service_cidr: Option<String>,
-    /// First port; each server uses two
-    #[arg(long, default_value_t = 6443, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    /// First port; each server uses two, and the load balancer of several servers uses PORT-1
+    #[arg(long, default_value_t = 6443, value_name = "PORT", value_parser = clap::value_parser!(u16).range(2..))]
     base_port: u16,
     /// Also serve etcd's API, without TLS on 127.0.0.1; one port per server, starting at PORT+18
     #[arg(long)]

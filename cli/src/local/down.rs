@@ -12,6 +12,7 @@ use trireme_node_agent::AgentConfig;
 
 use crate::command::agent::choose;
 use crate::install::delete::delete_data;
+use crate::local::balancer;
 use crate::local::layout::Layout;
 use crate::local::plan::Plan;
 use crate::local::process::ProcessRecord;
@@ -30,6 +31,7 @@ pub(crate) async fn down(layout: &Layout, wipe: bool) -> Result<()> {
     let servers: Vec<&str> = plan.servers.iter().map(|server| server.name.as_str()).collect();
     futures::future::join_all(agents.iter().map(|name| stop(layout, name, &progress))).await;
     let torn_down = futures::future::join_all(agents.iter().map(|name| end_pods(layout, &plan, name, &progress))).await;
+    stop(layout, balancer::NAME, &progress).await;
     futures::future::join_all(servers.iter().map(|name| stop(layout, name, &progress))).await;
     let left: Vec<&str> = agents
         .iter()
@@ -41,7 +43,7 @@ pub(crate) async fn down(layout: &Layout, wipe: bool) -> Result<()> {
         return Err(pods_left(layout, &left, wipe).into());
     }
     if wipe {
-        delete(layout, &[servers, agents].concat())?;
+        delete(layout, &[servers, agents, vec![balancer::NAME]].concat())?;
         progress.step(format!("the data in {} is deleted", layout.root().display()));
     }
     Ok(())
@@ -59,7 +61,7 @@ fn pods_left(layout: &Layout, nodes: &[&str], wipe: bool) -> Failure {
 }
 
 /// Stops one process, if it runs.
-async fn stop(layout: &Layout, name: &str, progress: &Progress) {
+pub(super) async fn stop(layout: &Layout, name: &str, progress: &Progress) {
     let path = layout.pid(name);
     let Some(record) = ProcessRecord::read(&path) else {
         return;

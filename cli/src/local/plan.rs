@@ -177,6 +177,12 @@ impl Plan {
         ports.map(|port| format!("127.0.0.1:{port}")).collect()
     }
 
+    /// Address of the load balancer; a single server has none. Its port is below the servers', which grow upwards.
+    pub(crate) fn balancer(&self) -> Option<SocketAddr> {
+        let first = self.servers.first().filter(|_| self.servers.len() > 1)?;
+        Some(SocketAddr::new(first.host, first.api_port.checked_sub(1)?))
+    }
+
     /// Addresses of all servers.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.servers.iter().map(ServerPlan::address).collect()

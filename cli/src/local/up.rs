@@ -30,6 +30,7 @@ use crate::local::layout::Layout;
 use crate::local::plan::{Plan, ServerPlan, Wish};
 use crate::local::process::{ProcessRecord, record_or_kill, spawn};
 use crate::local::progress::Progress;
+use crate::local::{balancer, down};
 
 /// Validity of join tokens, in seconds.
 const TOKEN_TTL_SECONDS: u64 = 600;
@@ -76,6 +77,10 @@ impl Up {
     /// Starts all processes that are not running, and waits until the cluster is ready.
     pub(crate) async fn start(&mut self) -> Result<()> {
         self.wait_for_ports().await?;
+        if Plan::read(&self.layout)?.is_some_and(|old| old.addresses() != self.plan.addresses()) {
+            // It reads the plan only when it starts.
+            down::stop(&self.layout, balancer::NAME, &self.progress).await;
+        }
         self.plan.write(&self.layout)?;
         self.write_etcd_endpoints()?;
         let servers = self.plan.servers.clone();
@@ -93,6 +98,7 @@ impl Up {
         self.write_kubeconfig().await?;
         let client = self.client()?;
         self.start_rest(&client, new.collect()).await?;
+        self.start_balancer().await?;
         self.wait_for_members(&client).await?;
         self.wait_for_namespaces(&client).await?;
         self.wait_for_nodes(&client).await
@@ -117,8 +123,8 @@ impl Up {
     /// server only when it has cleaned up the process.
     async fn wait_for_ports(&self) -> Result<()> {
         let deadline = Instant::now() + limits::UP_PORTS_TIMEOUT;
-        while let Some((server, host, port)) = self.taken_port() {
-            let has_run = ProcessRecord::read(&self.layout.pid(&server.name)).is_some();
+        while let Some((name, host, port)) = self.taken_port() {
+            let has_run = ProcessRecord::read(&self.layout.pid(name)).is_some();
             if !has_run || Instant::now() >= deadline {
                 let help = "stop the program that uses it; for a new cluster, you can also pass another --base-port";
                 return Err(Failure::new(Exit::Local, format!("port {port} of {host} is in use"))
@@ -131,15 +137,18 @@ impl Up {
         Ok(())
     }
 
-    /// Returns a port that a stopped server needs and that is in use.
-    fn taken_port(&self) -> Option<(&ServerPlan, IpAddr, u16)> {
+    /// Returns a port that a stopped process needs and that is in use.
+    fn taken_port(&self) -> Option<(&str, IpAddr, u16)> {
         let stopped = self.plan.servers.iter().filter(|server| !self.runs(&server.name));
         let ports = |server: &ServerPlan| {
             let own = [server.api_port, server.peer_port].map(|port| (server.host, port));
             let etcd = server.etcd_port.map(|port| (Ipv4Addr::LOCALHOST.into(), port));
             own.into_iter().chain(etcd)
         };
-        let mut needed = stopped.flat_map(|server| ports(server).map(move |(host, port)| (server, host, port)));
+        let needed =
+            stopped.flat_map(|server| ports(server).map(move |(host, port)| (server.name.as_str(), host, port)));
+        let balancer = self.plan.balancer().filter(|_| !self.runs(balancer::NAME));
+        let mut needed = needed.chain(balancer.map(|address| (balancer::NAME, address.ip(), address.port())));
         needed.find(|(_, host, port)| TcpListener::bind((*host, *port)).is_err())
     }
 
@@ -163,6 +172,23 @@ impl Up {
         arguments.extend(["--tls-san", "localhost"].map(str::to_owned));
         arguments.extend(how.iter().cloned());
         self.start_process(&server.name, &arguments, token)
+    }
+
+    /// Starts the load balancer, if the cluster has one, and waits until it listens.
+    async fn start_balancer(&mut self) -> Result<()> {
+        let Some(address) = self.plan.balancer() else {
+            return Ok(());
+        };
+        let root = self.layout.root().display().to_string();
+        self.start_process(
+            balancer::NAME,
+            &[balancer::NAME, "--data-dir", &root].map(str::to_owned),
+            None,
+        )?;
+        while tokio::net::TcpStream::connect(address).await.is_err() {
+            self.pause("the load balancer").await?;
+        }
+        Ok(())
     }
 
     fn start_agent(&mut self, name: &str, token: Option<&str>) -> Result<()> {
@@ -220,7 +246,7 @@ impl Up {
         None
     }
 
-    /// Writes the administrator's kubeconfig. It is the first server's, with the addresses of all servers.
+    /// Writes the administrator's kubeconfig. It is the first server's, with the addresses of all servers and of the load balancer.
     async fn write_kubeconfig(&mut self) -> Result<()> {
         let first = self.plan.servers.first().context("a plan has a server")?.name.clone();
         let made = self.layout.server(&first).join("admin.kubeconfig");
@@ -230,6 +256,9 @@ impl Up {
         let source = if made.exists() { made } else { self.layout.kubeconfig() };
         let mut kubeconfig = Kubeconfig::read(&source)?;
         kubeconfig.set_servers(&self.plan.addresses())?;
+        if let Some(address) = self.plan.balancer() {
+            kubeconfig.set_balancer(&address.to_string())?;
+        }
         Ok(kubeconfig.write(&self.layout.kubeconfig())?)
     }
 

@@ -27,6 +27,8 @@ impl std::fmt::Debug for Identity {
 pub struct ClientConfig {
     /// API addresses (`host:port`) of the servers, at least one.
     pub endpoints: Vec<String>,
+    /// Address of the servers' load balancer, for new kubeconfigs. This client does not connect to it.
+    pub balancer: Option<String>,
     /// The cluster's CA certificate, PEM.
     pub ca_pem: String,
     /// Certificate and key. `None` only for calls that need no certificate, and for clients with a token.
@@ -63,6 +65,7 @@ impl ClientConfig {
     pub fn new(endpoints: Vec<String>, ca_pem: impl Into<String>, identity: Option<Identity>) -> Self {
         Self {
             endpoints,
+            balancer: None,
             ca_pem: ca_pem.into(),
             identity,
             bearer: None,

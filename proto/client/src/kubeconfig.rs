@@ -290,6 +290,23 @@ impl Kubeconfig {
         Ok(())
     }
 
+    /// Points other clients at a load balancer (`host:port`) of the current context's cluster. This client keeps using the listed
+    /// servers, because it fails over by itself.
+    ///
+    /// # Errors
+    /// [`KubeconfigError::Missing`] if the current context leads to no cluster.
+    pub fn set_balancer(&mut self, address: &str) -> Result<(), KubeconfigError> {
+        let name = self.context(None)?.cluster.clone();
+        let cluster = self.clusters.iter_mut().find(|c| c.name == name);
+        let cluster = &mut cluster.ok_or_else(|| missing("has no cluster", &name))?.cluster;
+        cluster.server = format!("https://{address}");
+        let extension = cluster.extensions.iter_mut().find(|e| e.name == SERVERS_EXTENSION);
+        if let Some(fields) = extension.and_then(|e| e.extension.as_object_mut()) {
+            fields.insert("balancer".to_owned(), address.into());
+        }
+        Ok(())
+    }
+
     /// Replaces certificate and key of the current context's user.
     ///
     /// # Errors
@@ -348,6 +365,7 @@ impl Kubeconfig {
         let (identity, bearer) = self.credentials(context, cluster, directory)?;
         let mut config = ClientConfig::new(cluster.servers(), ca_pem, identity);
         config.bearer = bearer;
+        config.balancer = cluster.balancer().map(str::to_owned);
         let users = self.users.iter().filter(|user| user.name == context.user);
         if let Some(other) = users
             .map(|user| &user.user.acts_as)
@@ -441,7 +459,14 @@ impl Cluster {
         load("certificate-authority", data, &self.certificate_authority, directory)
     }
 
-    /// Returns the addresses of all servers. The one in `server` is first.
+    /// Returns the address of [`Kubeconfig::set_balancer`], unless `server` was changed since.
+    fn balancer(&self) -> Option<&str> {
+        let extension = self.extensions.iter().find(|e| e.name == SERVERS_EXTENSION)?;
+        let address = extension.extension.get("balancer")?.as_str()?;
+        (self.server.strip_prefix("https://") == Some(address)).then_some(address)
+    }
+
+    /// Returns the addresses of all servers. The one in `server` is first, unless it is their load balancer.
     fn servers(&self) -> Vec<String> {
         let first = self.server.trim_end_matches('/');
         let first = first.strip_prefix("https://").unwrap_or(first);
@@ -458,7 +483,7 @@ impl Cluster {
             .and_then(|e| e.extension.get("servers"))
             .and_then(Value::as_array);
         let others = listed.into_iter().flatten().filter_map(Value::as_str);
-        let mut servers = vec![first];
+        let mut servers = Vec::from_iter(self.balancer().is_none().then_some(first));
         for other in others {
             if !servers.iter().any(|s| s == other) {
                 servers.push(other.to_owned());

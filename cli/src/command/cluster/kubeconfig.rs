@@ -39,13 +39,11 @@ impl KubeconfigArgs {
     pub(super) async fn run(&self, session: &Session) -> Result<()> {
         let renewed = renew(&session.client).await?;
         let servers = session.client.connection().endpoints();
-        self.deliver(&Kubeconfig::new(
-            "trireme",
-            "admin",
-            &servers,
-            &renewed.ca_pem,
-            &renewed.identity,
-        ))
+        let mut kubeconfig = Kubeconfig::new("trireme", "admin", &servers, &renewed.ca_pem, &renewed.identity);
+        if let Some(address) = &session.client.connection().config().balancer {
+            kubeconfig.set_balancer(address)?;
+        }
+        self.deliver(&kubeconfig)
     }
 
     fn deliver(&self, kubeconfig: &Kubeconfig) -> Result<()> {
