@@ -23,6 +23,7 @@ mod install;
 mod journey;
 mod manifests;
 mod membership;
+mod node_role;
 mod plugins;
 mod releases;
 mod revocation;

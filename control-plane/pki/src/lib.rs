@@ -38,7 +38,7 @@ pub use kubeconfig::admin_kubeconfig;
 pub use lenient_close::LenientClose;
 pub use profile::{
     GROUP_ADMINS, GROUP_NODES, GROUP_SERVERS, NODE_PREFIX, Profile, SERVER_PREFIX, Subject, TLS_SERVER_NAME,
-    installation_id, server_tls_name,
+    server_tls_name,
 };
 pub use tls::{
     CertificateSource, TlsError, TrustedRoots, client_config, client_config_with, server_config, server_config_with,

@@ -3,7 +3,6 @@
 use std::{net::IpAddr, time::Duration};
 
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose, SanType};
-use sha2::{Digest, Sha256};
 use trireme_base::limits;
 use trireme_kinds::facts::certificates::FRONT_PROXY;
 
@@ -258,13 +257,6 @@ impl Profile {
         params.subject_alt_names = self.alt_names.iter().map(|name| san(name)).collect::<Result<_, _>>()?;
         Ok(params)
     }
-}
-
-/// Returns the public id of the agent installation with this secret; `None` for an agent that sends no secret.
-#[must_use]
-pub fn installation_id(secret: &str) -> Option<String> {
-    const ID_BYTES: usize = 16;
-    (!secret.is_empty()).then(|| hex::encode(&Sha256::digest(secret.as_bytes())[..ID_BYTES]))
 }
 
 /// Returns the host name that only this server's certificate contains.

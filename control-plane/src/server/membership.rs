@@ -8,7 +8,7 @@ use trireme_base::{
     limits::{CERTIFICATE_CHECK_PERIOD, PROMOTION_RETRY},
     status::ApiError,
 };
-use trireme_cluster::peers::ServerList;
+use trireme_cluster::{nodes::role, peers::ServerList};
 use trireme_pki::{Authorities, CertificateSource, Profile, has_names, renewal_due};
 use trireme_registry::world_cache::WorldCache;
 use trireme_store::{Member, MembershipError, Store};
@@ -46,6 +46,11 @@ pub(super) fn spawn(
         environment,
     };
     tasks.spawn(trireme_task::boxed(renewal.run(server.world.clone())));
+    let (cluster_id, store) = (server_dir.identity.cluster_id.clone(), server.store.clone());
+    let (registry, world, sessions) = (server.registry.clone(), server.world.clone(), server.sessions.clone());
+    tasks.spawn(trireme_task::boxed(async move {
+        match role::run(&cluster_id, &store, &registry, &world, &sessions).await {}
+    }));
     let (store, registry, founder) = (
         server.store.clone(),
         server.registry.clone(),

@@ -24,6 +24,7 @@ use trireme_network::state::SharedNetwork;
 use trireme_node_base::limits;
 use trireme_node_client::connection::Cluster;
 use trireme_node_client::event_recorder::EventRecorder;
+use trireme_node_client::identity::IdentityStore;
 use trireme_proto::api::certificates::v1beta1::ClusterTrustBundle;
 use trireme_proto::api::core::v1::{ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret};
 use trireme_proto::api::node::v1::RuntimeClass;
@@ -62,7 +63,7 @@ pub(crate) enum SessionEvent {
 pub(crate) struct AssignmentChange {
     /// This is the complete set, not a difference.
     pub(crate) complete: bool,
-    /// With `complete`: time for which stateful pods must not start.
+    /// With `complete`: minimum time for which stateful pods must not start.
     pub(crate) restore_hold: std::time::Duration,
     /// The cluster was restored, or its servers have returned to older data.
     pub(crate) has_gone_back: bool,
@@ -134,6 +135,12 @@ pub(crate) fn start(
     tasks.spawn(trireme_task::boxed(trireme_node_client::identity::renew_forever(
         cluster.clone(),
     )));
+    if let Some(Ok(secret)) = cluster.store().map(IdentityStore::installation) {
+        tasks.spawn(trireme_task::boxed(async move {
+            let Err(error) = trireme_client::local_agent::listen(&secret).await;
+            tracing::warn!(%error, "cannot listen for a server on this host; the node may lack the control-plane label");
+        }));
+    }
     tasks
 }
 

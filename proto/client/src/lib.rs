@@ -17,6 +17,7 @@ mod headers;
 pub mod join;
 pub mod kubeconfig;
 pub mod limits;
+pub mod local_agent;
 mod outcome;
 mod plugin;
 pub mod programs;

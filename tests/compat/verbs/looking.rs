@@ -28,7 +28,10 @@ pub(super) async fn looking(kubectl: &Kubectl) -> Result<()> {
     let version: Value = serde_json::from_str(&kubectl.ok("version -o json").await?)?;
     ensure!(version["serverVersion"]["major"] == "1", "{version}");
     kubectl
-        .says("get nodes", "NAME STATUS ROLES AGE VERSION\nnode-1 Ready <none> *s v*")
+        .says(
+            "get nodes",
+            "NAME STATUS ROLES AGE VERSION\nnode-1 Ready control-plane *s v*",
+        )
         .await?;
     kubectl
         .says(
@@ -52,7 +55,7 @@ pub(super) async fn looking(kubectl: &Kubectl) -> Result<()> {
     kubectl
         .says(
             "get nodes",
-            "NAME STATUS ROLES AGE VERSION\nnode-1 Ready,SchedulingDisabled <none> *s v*",
+            "NAME STATUS ROLES AGE VERSION\nnode-1 Ready,SchedulingDisabled control-plane *s v*",
         )
         .await?;
     kubectl.says("uncordon node-1", "node/node-1 uncordoned").await?;

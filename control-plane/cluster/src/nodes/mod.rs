@@ -11,6 +11,7 @@ mod metrics;
 pub mod missing_key;
 pub mod network_feed;
 pub mod restore_hold;
+pub mod role;
 pub mod sessions;
 mod streams;
 pub mod tunnel;

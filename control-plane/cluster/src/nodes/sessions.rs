@@ -48,6 +48,8 @@ pub struct AwaitedStream {
 pub struct NodeSessions {
     state: Mutex<State>,
     next_session: AtomicU64,
+    /// Wakes [`role::run`](super::role::run) after a node has registered.
+    pub(super) opened: tokio::sync::Notify,
 }
 
 #[derive(Debug, Default)]
@@ -110,6 +112,7 @@ impl NodeSessions {
             program: None,
         };
         self.lock().sessions.entry(node.to_owned()).or_default().push(session);
+        self.opened.notify_one();
         id
     }
 

@@ -127,7 +127,10 @@ impl Group {
         // It tells nodes apart that have the same name, as the data directory of an agent does.
         let directory = node_object::DATA_DIRECTORY_ANNOTATION.to_owned();
         meta.annotations.insert(directory, installation.to_owned());
-        for address in &mut node.status.get_or_insert_default().addresses {
+        let status = node.status.get_or_insert_default();
+        // A server on this host would otherwise look for each node's agent.
+        name.clone_into(&mut status.node_info.get_or_insert_default().boot_id);
+        for address in &mut status.addresses {
             if address.r#type == "Hostname" {
                 name.clone_into(&mut address.address);
             }

@@ -10,12 +10,12 @@ use trireme_base::{
     settings::ClusterSettings,
     status::ApiError,
 };
+use trireme_client::local_agent::installation_id;
 use trireme_client::token::{Token, TokenRole};
 use trireme_kinds::validation::names;
 use trireme_kv::Consistency;
 use trireme_pki::{
     CertificateAuthority, GROUP_ADMINS, IssuedCertificate, Profile, Subject, certificate_expiry, details_of_pem,
-    installation_id,
 };
 use trireme_proto::{
     SETTINGS_DIFFER, release,
