@@ -26,6 +26,7 @@ mod membership;
 mod node_role;
 mod plugins;
 mod releases;
+mod restore_hold;
 mod revocation;
 mod secrecy;
 mod settings;

@@ -9,7 +9,7 @@ use trireme_cli_runtime::daemon::Daemon;
 const SERVER_DATA: [&str; 6] = ["admin.kubeconfig", "audit", "pki", "programs", "server.json", "store"];
 
 /// Files and directories that an agent makes in its data directory, except the persistent volumes.
-const AGENT_DATA: [&str; 23] = [
+const AGENT_DATA: [&str; 24] = [
     "agent-programs",
     "announced-addresses",
     "arriving-images",
@@ -30,6 +30,7 @@ const AGENT_DATA: [&str; 23] = [
     "pod-network.json",
     "pods",
     "process",
+    "restore-hold",
     "service-table",
     "user-ports",
     "volumes.used",

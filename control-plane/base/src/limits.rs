@@ -1135,12 +1135,11 @@ pub const HISTORY_SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Shortest history that a cluster accepts. Paged lists need it.
 pub const HISTORY_AGE_MIN: Duration = Duration::from_secs(10);
 
-/// Time after a restore in which stateful pods do not start: 15 s for agents to connect, 30 s of grace for the pods that the restored
-/// state lacks, and 5 s for their kill.
+/// Minimum time after a restore in which stateful pods do not start. Nodes that the restored state lacks must register within it.
 pub const RESTORE_HOLD: Duration = Duration::from_secs(50);
 
-/// Pause after a failure to read or record the end of that time.
-pub const RESTORE_HOLD_RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// Period in which a server records the nodes' reports during that hold, and checks for its end.
+pub const RESTORE_HOLD_PERIOD: Duration = Duration::from_millis(500);
 
 /// Pause after a failure to read or store the cluster's settings.
 pub const SETTINGS_RETRY_PAUSE: Duration = Duration::from_millis(200);

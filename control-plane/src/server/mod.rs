@@ -56,9 +56,15 @@ use trireme_client::{Switcher, token::Token};
 use trireme_cluster::{
     backups::BackupKeeper,
     nodes::{
-        NodeTunnel, ResourceMetricsReader, WorldNodeObjects, forwarding, heartbeats::Heartbeats,
-        leader_contact::LeaderContact, missing_key::MissingKey, network_feed::NetworkFeed, restore_hold::RestoreHold,
-        sessions::NodeSessions, usage, usage::UsageReports,
+        NodeTunnel, ResourceMetricsReader, WorldNodeObjects, forwarding,
+        heartbeats::Heartbeats,
+        leader_contact::LeaderContact,
+        missing_key::MissingKey,
+        network_feed::NetworkFeed,
+        restore_hold::{RestoreHold, awaited_nodes},
+        sessions::NodeSessions,
+        usage,
+        usage::UsageReports,
     },
     peers::{Connector, Partition, ServerList, ServerPeers},
 };
@@ -645,10 +651,10 @@ impl Server {
         tasks.spawn(trireme_task::boxed(async move {
             match missing_key.run(&recovery, &store, &peers).await {}
         }));
-        let (restore_hold, kv) = (self.restore_hold.clone(), self.kv.clone());
-        tasks.spawn(trireme_task::boxed(
-            async move { match restore_hold.run(&*kv).await {} },
-        ));
+        let (restore_hold, kv, world) = (self.restore_hold.clone(), self.kv.clone(), self.world.clone());
+        tasks.spawn(trireme_task::boxed(async move {
+            match restore_hold.run(&*kv, &|| world.read(awaited_nodes)).await {}
+        }));
         let measuring = memory::watch(self.registry.clone(), self.world.clone());
         tasks.spawn(trireme_task::boxed(async move { match measuring.await {} }));
         let (audit, policies) = (self.audit.clone(), config.audit_policy.clone());

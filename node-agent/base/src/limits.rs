@@ -155,8 +155,10 @@ pub const RECONNECT_BACKOFF_BASE: Duration = Duration::from_millis(100);
 pub const RESTORE_REVISION_GAP_MIN: u64 = 100_000_000;
 /// Time for which servers must offer only an older revision before the agent follows them.
 pub const ROLLBACK_PATIENCE: Duration = Duration::from_secs(15);
-/// Time for which stateful pods do not start then. Other agents follow within 15 s, and their later pods end within 35 s.
+/// Minimum time for which stateful pods do not start then. Servers without `CheckRestoreHold` add nothing to it.
 pub const ROLLBACK_HOLD: Duration = Duration::from_secs(50);
+/// Period in which the agent asks whether stateful pods may start after a restore or a rollback.
+pub const RESTORE_HOLD_POLL_PERIOD: Duration = Duration::from_secs(2);
 /// Maximum delay between two reconnections.
 pub const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Silence of a server after which the agent probes it. Probes of thousands of nodes cost servers more than their heartbeats.

@@ -176,6 +176,11 @@ impl Layout {
         self.root.join("identity")
     }
 
+    /// Empty file that exists while stateful pods wait after a restore or a rollback.
+    pub fn restore_hold(&self) -> PathBuf {
+        self.root.join("restore-hold")
+    }
+
     /// Secret that identifies this installation of the agent.
     pub fn installation(&self) -> PathBuf {
         self.root.join("installation")

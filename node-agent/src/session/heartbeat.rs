@@ -15,7 +15,7 @@ use trireme_proto::api::storage::v1::CsiNode;
 use trireme_proto::v1::{self, session_request, session_response};
 
 /// Maximum number of queued messages. A full queue means that the connection hangs.
-const OUTGOING_QUEUE: usize = 4;
+const OUTGOING_QUEUE: usize = 6;
 
 /// Keeps a session open while the agent runs. `registered` is true while the cluster accepts this agent as the node's.
 pub(super) async fn run(
@@ -107,6 +107,7 @@ fn hello(cluster: &Cluster, reports: &mut NodeReports) -> v1::SessionRequest {
         program: Some(cluster.switcher().status()),
         process_id: std::process::id().into(),
         only_refresh: !cluster.register_node(),
+        reports_stateful_pods: true,
     }))
 }
 
@@ -178,7 +179,13 @@ async fn converse(
             () = cluster.renewed.notified() => return Err(CallError::Ended),
             // Report a change of health at once.
             Ok(()) = reports.health.changed() => send_heartbeat(&mut reports.health, outgoing)?,
-            _ = heartbeats.tick() => send_heartbeat(&mut reports.health, outgoing)?,
+            _ = heartbeats.tick() => {
+                send_heartbeat(&mut reports.health, outgoing)?;
+                if let Some(pods) = reports.stateful_pods.borrow().clone() {
+                    // If the queue is full, the next report replaces this one.
+                    let _ = outgoing.try_send(request(session_request::Message::StatefulPods(pods)));
+                }
+            }
             Ok(()) = changed(&mut reports.node, &mut reports.drivers) => {
                 let hello = hello(cluster, reports);
                 outgoing.try_send(hello).map_err(|_| CallError::Ended)?;

@@ -112,6 +112,8 @@ pub(crate) struct NodeReports {
     pub(crate) health: watch::Receiver<Health>,
     /// `None` before the first measurement.
     pub(crate) usage: watch::Receiver<Option<v1::UsageReport>>,
+    /// `None` until the agent knows its pods.
+    pub(crate) stateful_pods: watch::Receiver<Option<v1::StatefulPods>>,
 }
 
 /// Starts the tasks. They end when the set is dropped.

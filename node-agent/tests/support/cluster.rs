@@ -461,7 +461,7 @@ impl NodeAgent for TestCluster {
                     Some(session_request::Message::Heartbeat(heartbeat)) => {
                         cluster.state().heartbeats.push(heartbeat);
                     }
-                    Some(session_request::Message::Usage(_)) | None => {}
+                    Some(session_request::Message::Usage(_) | session_request::Message::StatefulPods(_)) | None => {}
                 }
             }
         });
@@ -617,6 +617,13 @@ impl NodeAgent for TestCluster {
         }
         self.state().logs.entry(format!("{request_id} ended")).or_default();
         Ok(Response::new(v1::SendLogsResponse {}))
+    }
+
+    async fn check_restore_hold(
+        &self,
+        _: Request<v1::CheckRestoreHoldRequest>,
+    ) -> Result<Response<v1::CheckRestoreHoldResponse>, Status> {
+        Err(Status::unimplemented("as an older server"))
     }
 
     async fn create_pod_token(

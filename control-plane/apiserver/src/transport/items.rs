@@ -13,7 +13,7 @@ pub(super) struct Nesting(&'static [(u64, Nesting)]);
 const FLAT: Nesting = Nesting(&[]);
 /// `UsageReport.pods` has lists of containers.
 const USAGE_REPORT: Nesting = Nesting(&[(2, FLAT)]);
-const SESSION_REQUEST: Nesting = Nesting(&[(20, USAGE_REPORT)]);
+const SESSION_REQUEST: Nesting = Nesting(&[(20, USAGE_REPORT), (21, FLAT)]);
 /// `StreamTarget.exec` has the words of a command.
 const STREAM_TARGET: Nesting = Nesting(&[(3, FLAT)]);
 const STREAM_REQUEST: Nesting = Nesting(&[(4, STREAM_TARGET)]);

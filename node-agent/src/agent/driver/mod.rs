@@ -29,6 +29,7 @@ use std::time::Duration;
 
 pub(in crate::agent) use ending::EndPolicy;
 use ending::Ending;
+use holding::RestoreHold;
 use listing::RuntimeReadiness;
 use pressure::{Relief, Survey};
 use slots::StreamSlots;
@@ -48,6 +49,7 @@ use trireme_pod::probe::{ProbeKind, ProbeState};
 use trireme_pod::{Operation, Scope};
 use trireme_proto::api::core::v1::{Container, Node, Pod};
 use trireme_proto::api::storage::v1::CsiNode;
+use trireme_proto::v1::StatefulPods;
 use trireme_runtime::{Inventory, RuntimeError};
 use trireme_stats::Measurement;
 use trireme_stats::disk::PodFiles;
@@ -177,8 +179,9 @@ pub(in crate::agent) struct Driver {
     stranded: watch::Receiver<BTreeSet<String>>,
     /// Removals of deleted volumes that have started, by name.
     volume_removals: BTreeMap<String, AbortHandle>,
-    /// Time before which stateful pods do not start, because the cluster was restored.
-    restore_hold_until: Tick,
+    /// Set while stateful pods do not start, because the cluster was restored.
+    restore_hold: Option<RestoreHold>,
+    stateful_pods: watch::Sender<Option<StatefulPods>>,
     static_pods: Static,
 }
 
@@ -205,11 +208,13 @@ impl Driver {
         let reporter = Reporter::default();
         let told = (&reporter, &context.events, &context.network);
         let (own_node, own_health) = (node_receiver.clone(), health_receiver.clone());
+        let stateful_pods = watch::Sender::new(None);
         let reports = NodeReports {
             node: node_receiver,
             drivers: drivers_receiver,
             health: health_receiver,
             usage: usage_receiver,
+            stateful_pods: stateful_pods.subscribe(),
         };
         let (pod_files, files) = watch::channel(Arc::default());
         let monitor = Monitor {
@@ -283,7 +288,8 @@ impl Driver {
             are_local_pods_stale: false,
             stranded: watch::Sender::default().subscribe(),
             volume_removals: BTreeMap::new(),
-            restore_hold_until: Now::read().tick,
+            restore_hold: None,
+            stateful_pods,
             static_pods: Static::default(),
         };
         for (uid, journal) in journals {
@@ -321,6 +327,7 @@ impl Driver {
             self.publish_local_pods_if_due();
             self.describe_node_if_due();
             self.free_devices();
+            self.advance_restore_hold();
             self.decide_all();
             self.remove_volumes();
             self.remove_leftovers_if_due();

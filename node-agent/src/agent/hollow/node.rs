@@ -87,6 +87,7 @@ impl HollowNode {
             node: watch::channel(object).1,
             health: watch::channel(healthy).1,
             usage: watch::channel(None).1,
+            stateful_pods: watch::channel(Some(v1::StatefulPods::default())).1,
             drivers: watch::channel(None).1,
         };
         let (_tasks, mut is_registered) = session::start_essentials(&self.cluster, reports, &self.reporter, &sender);

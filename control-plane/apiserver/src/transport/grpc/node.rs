@@ -38,7 +38,7 @@ use trireme_cluster::{
         leader_contact::LeaderContact,
         missing_key::MissingKey,
         network_feed::NetworkFeed,
-        restore_hold::RestoreHold,
+        restore_hold::{RestoreHold, are_bound},
         sessions::{LogFrame, NodeSessions},
         tunnel::holding,
         usage::UsageReports,
@@ -60,9 +60,10 @@ use trireme_proto::{
     },
     release, schema,
     v1::{
-        AssignedKind, AssignedObject, AssignmentsMessage, AssignmentsRequest, CreatePodTokenRequest,
-        CreatePodTokenResponse, Heartbeat, Hello, NetworkMessage, NetworkRequest, PodStatusReport, ReportStatusRequest,
-        ReportStatusResponse, SendLogsRequest, SendLogsResponse, SessionRequest, SessionResponse, StreamFrame, Welcome,
+        AssignedKind, AssignedObject, AssignmentsMessage, AssignmentsRequest, CheckRestoreHoldRequest,
+        CheckRestoreHoldResponse, CreatePodTokenRequest, CreatePodTokenResponse, Heartbeat, Hello, NetworkMessage,
+        NetworkRequest, PodStatusReport, ReportStatusRequest, ReportStatusResponse, SendLogsRequest, SendLogsResponse,
+        SessionRequest, SessionResponse, StreamFrame, Welcome,
         node_agent_server::{NodeAgent, NodeAgentServer},
         report_status_response::Outcome,
         session_request, session_response,
@@ -101,7 +102,7 @@ pub struct NodeAgentService {
     pub leader_contact: Arc<LeaderContact>,
     /// Tells when nodes must get their Secrets from another server.
     pub missing_key: Arc<MissingKey>,
-    /// Tells how long stateful pods must wait after a restore.
+    /// Delays stateful pods after a restore.
     pub restore_hold: Arc<RestoreHold>,
     /// The network state that agents receive.
     pub network: Arc<NetworkFeed>,
@@ -162,10 +163,10 @@ impl NodeAgent for NodeAgentService {
         let agent: String = hello.agent_version.chars().take(AGENT_VERSION_LOGGED_CHARS).collect();
         tracing::info!(node, session, agent, "node connected");
 
-        let service = self.clone();
+        let (service, reports_pods) = (self.clone(), hello.reports_stateful_pods);
         trireme_task::spawn(async move {
             tokio::select! {
-                () = service.serve_session((&permit, &node), incoming, commands) => {}
+                () = service.serve_session((&permit, &node), reports_pods, incoming, commands) => {}
                 // The agent will register the node again.
                 () = service.node_removed(&node, &uid, permit.identity().installation()) => {
                     tracing::info!(node, "node deleted, or taken from its agent");
@@ -297,6 +298,15 @@ impl NodeAgent for NodeAgentService {
         };
         awaited.answer.send(opened).map_err(|_| gone())?;
         Ok(Response::new(Box::pin(ReceiverStream::new(awaited.frames).map(Ok))))
+    }
+
+    async fn check_restore_hold(
+        &self,
+        request: Request<CheckRestoreHoldRequest>,
+    ) -> Result<Response<CheckRestoreHoldResponse>, Status> {
+        self.require_agent(&node_permit(&request)?).await?;
+        let reason = self.restore_hold.check().unwrap_or_default();
+        Ok(Response::new(CheckRestoreHoldResponse { reason }))
     }
 
     async fn create_pod_token(
@@ -507,6 +517,7 @@ impl NodeAgentService {
     async fn serve_session(
         &self,
         (permit, node): (&Permit, &str),
+        reports_stateful_pods: bool,
         mut incoming: Streaming<SessionRequest>,
         commands: mpsc::Sender<SessionResponse>,
     ) {
@@ -519,6 +530,15 @@ impl NodeAgentService {
                 message = incoming.message() => match message {
                     Ok(Some(SessionRequest { message: Some(session_request::Message::Heartbeat(heartbeat)) })) => {
                         self.heartbeats.record(node, heartbeat, Instant::now());
+                        // Only the minimum time of the hold covers the pods of an older agent.
+                        if !reports_stateful_pods {
+                            self.restore_hold.clear(node);
+                        }
+                    }
+                    Ok(Some(SessionRequest { message: Some(session_request::Message::StatefulPods(pods)) })) => {
+                        if self.world.read(|world| are_bound(world, node, &pods.uids)) {
+                            self.restore_hold.clear(node);
+                        }
                     }
                     Ok(Some(SessionRequest { message: Some(session_request::Message::Usage(report)) })) => {
                         self.usage.record(node, report, Instant::now());
