@@ -265,7 +265,7 @@ impl Run {
 
     fn step(&mut self) {
         self.world.step();
-        if self.world.now().is_multiple_of(LOOK_EVERY_MS) {
+        if self.world.now().is_multiple_of(LOOK_EVERY_MS) && self.violations.is_empty() {
             self.look();
         }
     }
@@ -347,7 +347,9 @@ impl Run {
             .world
             .servers
             .iter()
-            .find_map(|(machine, server)| Some((*machine, server.failure()?)));
+            .filter_map(|(machine, server)| Some((*machine, server.failure()?)))
+// A removed server can restart before it is switched off.
+.find(|(_, failure)| !failure.contains(trireme_store::REMOVED));
         if let Some((machine, failure)) = failed {
             self.broken(
                 "opens again",
@@ -541,9 +543,10 @@ impl Run {
                     .values()
                     .map(|server| (server.machine, server.id))
                     .partition(|(_, id)| ids.contains(id));
-                others
-                    .into_iter()
-                    .for_each(|(machine, _)| self.world.end(machine, false));
+for (machine, _) in others {
+self.world.end(machine, false);
+self.world.servers.remove(&machine);
+}
                 return Some(members.into_iter().map(|(machine, _)| machine).collect());
             }
             self.step();

@@ -144,7 +144,7 @@ pub const IMAGE_LIST_MAX_BYTES: usize = 16 << 20;
 /// Polling period of `up` and `down` for conditions without notification.
 pub const LOCAL_POLL: Duration = Duration::from_millis(25);
 
-/// Timeout of `up` for the cluster to become ready.
+/// Timeout of each step in which `up` waits for the cluster.
 pub const UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Timeout of `up` for the pods of its manifests.

@@ -44,7 +44,8 @@ pub(crate) struct Up {
     progress: Progress,
     /// Processes that this program has started, with their names.
     children: Vec<(String, Child)>,
-    deadline: Instant,
+    /// What it waits for, and since when.
+    waiting: (String, Instant),
 }
 
 impl Up {
@@ -70,7 +71,7 @@ impl Up {
             plan,
             progress,
             children: Vec::new(),
-            deadline: Instant::now() + limits::UP_TIMEOUT,
+            waiting: (String::new(), Instant::now()),
         })
     }
 

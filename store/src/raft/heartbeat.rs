@@ -165,7 +165,7 @@ async fn keep_connected(node: Arc<Node>, member: Member) {
     let mut pause = RECONNECT_PAUSE_MIN;
     loop {
         if let Ok(mut pick) = node.pool.get(member.id, &member.peer_address, Purpose::Heartbeat) {
-            let Err(status) = exchange(&node, member.id, &mut pick).await;
+            let Err(status) = exchange(&node, &member, &mut pick).await;
             let is_refused = causes(&status)
                 .filter_map(|cause| cause.downcast_ref::<io::Error>())
                 .any(|error| error.kind() == io::ErrorKind::ConnectionRefused);
@@ -194,7 +194,7 @@ async fn keep_connected(node: Arc<Node>, member: Member) {
 }
 
 /// Sends heartbeats over one call until it fails.
-async fn exchange(node: &Node, peer: u64, pick: &mut PooledClient) -> Result<Infallible, Status> {
+async fn exchange(node: &Node, member: &Member, pick: &mut PooledClient) -> Result<Infallible, Status> {
     let silent = || Status::deadline_exceeded("no response to heartbeats");
     // The queue is bounded by the heartbeats of one `RESPONSE_TIMEOUT`.
     let (requests, mut queued) = mpsc::unbounded_channel();
@@ -203,6 +203,13 @@ async fn exchange(node: &Node, peer: u64, pick: &mut PooledClient) -> Result<Inf
         .heartbeats(stream::poll_fn(move |context| queued.poll_recv(context)));
     let call = tokio::time::timeout(RESPONSE_TIMEOUT, call).await;
     let mut responses = call.map_err(|_| silent())??.into_inner();
+    // The connections for after a failover are opened ahead, which saves two round trips each.
+    for purpose in [Purpose::Append, Purpose::Forward] {
+        if let Ok(mut idle) = node.pool.get(member.id, &member.peer_address, purpose) {
+            let connect = async move { idle.client.condition(proto::ConditionRequest {}).await };
+            trireme_task::spawn(tokio::time::timeout(RESPONSE_TIMEOUT, connect));
+        }
+    }
     let mut leader_tick = node.heartbeats.leader_tick.subscribe();
     let mut in_flight: VecDeque<(Instant, u64)> = VecDeque::new();
     let (mut due, mut sampled_at) = (Instant::now(), Instant::now());
@@ -212,7 +219,7 @@ async fn exchange(node: &Node, peer: u64, pick: &mut PooledClient) -> Result<Inf
             response = responses.message() => {
                 let (response, (sent_at, applied_index)) = response?.zip(in_flight.pop_front()).ok_or_else(silent)?;
                 let now = Instant::now();
-                node.heartbeats.link(peer, |link| {
+                node.heartbeats.link(member.id, |link| {
                     // One sample per round trip, as in RFC 6298, so that a pause counts once.
                     if sent_at >= sampled_at {
                         link.round_trips.record(now - sent_at);

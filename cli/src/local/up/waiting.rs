@@ -24,7 +24,10 @@ impl Up {
         if let Some((name, status)) = self.ended() {
             return Err(self.died(&name, status).into());
         }
-        if Instant::now() >= self.deadline {
+        if self.waiting.0 != what {
+            self.waiting = (what.to_owned(), Instant::now());
+        }
+        if self.waiting.1.elapsed() >= limits::UP_TIMEOUT {
             let help = format!("see the logs in {}", self.layout.root().join("logs").display());
             let message = format!("gave up after {} s of waiting for {what}", limits::UP_TIMEOUT.as_secs());
             return Err(Failure::new(Exit::Timeout, message).help(help).into());
