@@ -86,7 +86,7 @@ fn local_address_to(server: SocketAddr) -> std::io::Result<IpAddr> {
     let unspecified = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(unspecified)?;
     socket.connect(server)?;
-    Ok(socket.local_addr()?.ip())
+    Ok(trireme_network::announcer::real_address(socket.local_addr()?.ip()))
 }
 
 /// Returns device and inode of the data directory. They stay the same after a restart, and differ for a copy.

@@ -37,8 +37,8 @@ use trireme_world::{
     network::{
         claims::{Claim, claims_of},
         load_balancing::{
-            AddressPool, addresses_from_pool, age, concerned_by, granted_ports, is_local, is_ours, is_usable,
-            nodes_with_endpoints, usable_nodes, wish_of,
+            AddressPool, SETTINGS_NAME, addresses_from_pool, age, concerned_by, granted_ports, is_local, is_ours,
+            is_usable, nodes_with_endpoints, usable_nodes, wish_of,
         },
         shared_claims::holder_of,
     },
@@ -78,7 +78,10 @@ impl Controller for LoadBalancerController {
         {
             keys.extend(self.all_keys(world));
         } else if change.of::<ConfigMap>().is_some()
-            && (&*change.key.namespace, &*change.key.name) == (NAMESPACE, POOL_NAME)
+            && matches!(
+                (&*change.key.namespace, &*change.key.name),
+                (NAMESPACE, POOL_NAME | SETTINGS_NAME)
+            )
         {
             keys.extend(self.all_keys(world));
         }

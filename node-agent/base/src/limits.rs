@@ -423,8 +423,6 @@ pub const LINK_SETTLE_PERIOD: Duration = Duration::from_secs(1);
 pub const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for which the first pods wait for the state of the cluster's network.
 pub const NETWORK_STATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Period for telling a node's neighbours which addresses of load balancers it has.
-pub const ANNOUNCEMENT_PERIOD: Duration = Duration::from_secs(2);
 /// Period for checking that the machine still has the node's detected address.
 pub const NODE_ADDRESS_CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// Number of consecutive checks without the node's address after which the agent looks for another one.

@@ -3,7 +3,7 @@
 //! `state` is what the servers tell of the whole cluster, `local` what is known of this node's pods. `pods` connects pods
 //! with a network namespace of their own; pods of the process runtime share the host's, with a loopback address each.
 
-mod announcer;
+pub mod announcer;
 mod connection_guard;
 mod connection_shares;
 mod dns;
@@ -104,7 +104,7 @@ pub fn start(
             events.clone(),
         )));
         let node = config.node_name.clone();
-        tasks.spawn(trireme_task::boxed(announcer::run(
+        tasks.spawn(trireme_task::boxed(announcer::load_balancers::run(
             node,
             network.clone(),
             announced_addresses(config),
@@ -134,7 +134,7 @@ fn announced_addresses(config: &NetworkConfig) -> std::path::PathBuf {
 /// Removes what the node's agent left in the kernel's packet filter. The agent must not run.
 pub fn remove(config: &NetworkConfig) {
     dns::remove(&dns_addresses(config));
-    announcer::remove(&announced_addresses(config));
+    announcer::load_balancers::remove(&announced_addresses(config));
     let removed = || -> Result<(), kernel::KernelError> {
         let mut kernel = kernel::Kernel::open()?;
         let instance = config.instance.clone();

@@ -522,7 +522,7 @@ fn a_node_answers_for_the_addresses_that_it_announces() {
         OperationCounts::default(),
     )));
     let file = directory.path().join("announced");
-    runtime.spawn(trireme_task::boxed(announcer::run(
+    runtime.spawn(trireme_task::boxed(announcer::load_balancers::run(
         "here".into(),
         network.clone(),
         file,
@@ -580,13 +580,55 @@ fn the_agents_of_a_machine_take_over_from_each_other() {
     });
 }
 
+#[test]
+fn the_only_node_keeps_its_addresses_until_it_is_removed() {
+    const ANNOUNCED: &str = "10.77.0.50";
+    let Some(lab) = Lab::new() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let (file, network, runtime) = (
+        directory.path().join("announced"),
+        SharedNetwork::default(),
+        lab.runtime(),
+    );
+    // An earlier version was killed.
+    std::fs::write(&file, format!("{ANNOUNCED}\n10.77.0.51")).unwrap();
+    for left in [ANNOUNCED, "10.77.0.51"] {
+        lab.node.command(&format!("ip addr add {left}/32 dev eth0"));
+    }
+    let mut state = cases::state([]);
+    state.nodes.retain(|name, _| name == "here");
+    state.nodes.get_mut("here").unwrap().announced_addresses = vec![ANNOUNCED.into()];
+    network.receive(message(state));
+    runtime.spawn(trireme_task::boxed(announcer::load_balancers::run(
+        "here".into(),
+        network,
+        file.clone(),
+    )));
+    let (began, shown) = (Instant::now(), || lab.node.command("ip -o addr show to 10.77.0.50/31"));
+    while !shown().contains("deprecated") {
+        assert!(began.elapsed() < DEADLINE);
+    }
+    drop(runtime);
+    assert!(
+        shown().lines().count() == 1 && shown().contains("valid_lft forever"),
+        "{}",
+        shown()
+    );
+    lab.node.run(move || announcer::load_balancers::remove(&file));
+    assert_eq!(shown(), "");
+}
+
 /// The address moves to other nodes, and connections from it would break.
 #[test]
 fn a_node_does_not_call_from_the_address_of_a_load_balancer() {
     let Some(lab) = Lab::new() else { return };
     let [own, announced, other] = [NODE, "10.77.0.8", OUTSIDE].map(|text| cases::twin(address(text)));
-    lab.node
-        .run(move || super::pods::add_link_address(own, announced).unwrap());
+    lab.node.run(move || {
+        let mut kernel = super::pods::netlink::Kernel::open().unwrap();
+        let index = kernel.path(announced).unwrap().unwrap().interface;
+        kernel.renew_virtual_address(index, announced, u32::MAX).unwrap();
+        assert_eq!(announcer::real_address(announced), own);
+    });
     let way = lab.node.command(&format!("ip route get {other}"));
     assert!(way.contains(&format!("src {own} ")), "{way}");
 }

@@ -4,7 +4,7 @@
 
 use crate::node;
 use std::net::{IpAddr, TcpStream, ToSocketAddrs as _};
-use trireme_network::machine;
+use trireme_network::{announcer::real_address, machine};
 use trireme_node_base::limits;
 
 /// Returns the address that replaces `current`. Never returns while the machine has `current`, if a server was reached from there.
@@ -79,7 +79,11 @@ fn reaches_server(address: IpAddr, servers: &[String]) -> bool {
         .filter_map(|server| server.to_socket_addrs().ok())
         .flatten()
         .filter_map(|server| TcpStream::connect_timeout(&server, limits::NODE_ADDRESS_CONNECT_TIMEOUT).ok())
-        .any(|stream| stream.local_addr().is_ok_and(|local| local.ip() == address))
+        .any(|stream| {
+            stream
+                .local_addr()
+                .is_ok_and(|local| real_address(local.ip()) == address)
+        })
 }
 
 #[cfg(test)]

@@ -191,16 +191,18 @@ fn node(world: &World, node: &Node) -> NetworkNode {
     let all = node.status.iter().flat_map(|status| &status.addresses);
     let external = all.filter(|address| address.r#type == "ExternalIP");
     let spec = node.spec.as_ref();
+    let ranks = load_balancing::ranks_of(world, &meta.name).into_iter();
+    let (announced, standby): (Vec<_>, Vec<_>) = ranks
+        .map(|(address, rank)| (address.to_string(), rank))
+        .partition(|(_, rank)| *rank == 0);
     NetworkNode {
         name: meta.name.clone(),
         addresses: internal_addresses(node),
         external_addresses: external.map(|address| address.address.clone()).collect(),
         pod_cidrs: spec.map(|spec| spec.pod_cidrs.clone()).unwrap_or_default(),
         zone: meta.labels.get(ZONE).cloned().unwrap_or_default(),
-        announced_addresses: load_balancing::announced_by(world, &meta.name)
-            .iter()
-            .map(ToString::to_string)
-            .collect(),
+        announced_addresses: announced.into_iter().map(|(address, _)| address).collect(),
+        standby_addresses: standby.into_iter().collect(),
         host_ports: host_ports(node).into_iter().map(u32::from).collect(),
         answers_dns: answers_dns(node) && crate::unready_since(node).is_none(),
     }

@@ -5,7 +5,7 @@
 
 use std::{
     cell::LazyCell,
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     ops::RangeInclusive,
 };
@@ -29,6 +29,12 @@ use crate::{Change, World};
 pub const CLASS: &str = "trireme.io/node-addresses";
 /// Label of nodes that take no part in load balancing.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+/// Number of nodes that watch the holder of an address, and take over without the control plane.
+const STANDBY_NODES: usize = 2;
+/// Name of the ConfigMap with the cluster settings.
+pub const SETTINGS_NAME: &str = "trireme-settings";
+/// Its key for the API's virtual IP, which no Service gets.
+pub const VIRTUAL_IP_KEY: &str = "virtual-ip";
 
 /// Addresses for load balancers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,8 +101,12 @@ pub fn addresses_from_pool(world: &World, service: &Service, pool: &AddressPool)
     let statuses = world.list::<Node>("").flat_map(|node| &node.status);
     let of_nodes = statuses.flat_map(|status| &status.addresses);
     let of_nodes: BTreeSet<IpAddr> = of_nodes.filter_map(|own| own.address.parse().ok()).collect();
-    let is_unused = |address: &IpAddr| !of_nodes.contains(address) && others.iter().all(|(other, _)| other != address);
-    let is_lost = |address: &IpAddr| others.contains(&(*address, true));
+    let settings = world.get::<ConfigMap>(&ObjectKey::new(NAMESPACE, SETTINGS_NAME));
+    let virtual_ip: Option<IpAddr> = settings.and_then(|map| map.data.get(VIRTUAL_IP_KEY)?.parse().ok());
+    let is_unused = |address: &IpAddr| {
+        virtual_ip != Some(*address) && !of_nodes.contains(address) && others.iter().all(|(other, _)| other != address)
+    };
+    let is_lost = |address: &IpAddr| virtual_ip == Some(*address) || others.contains(&(*address, true));
     let spec = service.spec.clone().unwrap_or_default();
     let wish = wish_of(service);
     // Most services have their addresses already.
@@ -166,27 +176,32 @@ pub fn concerned_by(world: &World, old: Option<&Service>, new: Option<&Service>)
     services.map(owners::key_of).collect()
 }
 
-/// The addresses for which a node answers on its link.
+/// Returns the addresses for which a node answers on its link (rank 0) or stands by, each with the node's rank.
 #[must_use]
-pub(crate) fn announced_by(world: &World, node: &str) -> BTreeSet<IpAddr> {
+pub(crate) fn ranks_of(world: &World, node: &str) -> BTreeMap<IpAddr, u32> {
+    let mut ranks = BTreeMap::new();
     let Some(pool) = AddressPool::of(world) else {
-        return BTreeSet::new();
+        return ranks;
     };
     let nodes = usable_nodes(world);
-    let mut announced = BTreeSet::new();
     for service in world.list::<Service>("").filter(|service| is_ours(service)) {
         let with_endpoints = is_local(service).then(|| nodes_with_endpoints(world, service));
         let takes_part = |name: &&String| with_endpoints.as_ref().is_none_or(|nodes| nodes.contains(*name));
         for address in given_addresses(service).filter(|address| pool.contains(address)) {
             let candidates = nodes.iter().map(|node| &metadata_of(*node).name).filter(takes_part);
-            // If a node fails, only its own addresses move.
-            let chosen = candidates.max_by_key(|name| (weight(name, &address.to_string()), name.as_str()));
-            if chosen.is_some_and(|name| name == node) {
-                announced.insert(address);
+            // Rendezvous hashing: if a node fails, only its own addresses move, each to its first standby.
+            let text = address.to_string();
+            let mut order: Vec<_> = candidates.map(|name| (weight(name, &text), name.as_str())).collect();
+            let Some(own) = order.iter().copied().find(|(_, name)| *name == node) else {
+                continue;
+            };
+            order.retain(|other| *other > own);
+            if order.len() <= STANDBY_NODES {
+                ranks.insert(address, u32::try_from(order.len()).unwrap_or(u32::MAX));
             }
         }
     }
-    announced
+    ranks
 }
 
 /// True if a change can move an announced address to another node.
@@ -298,6 +313,13 @@ mod tests {
             "status": {"loadBalancer": {"ingress": [{"ip": address}]}}})
     }
 
+    fn ranked(world: &World, node: &str, rank: u32) -> BTreeSet<IpAddr> {
+        let ranks = ranks_of(world, node).into_iter();
+        ranks
+            .filter_map(|(address, own)| (own == rank).then_some(address))
+            .collect()
+    }
+
     fn pool(world: &mut World, addresses: &str) {
         let map = json!({"metadata": {"namespace": NAMESPACE, "name": POOL_NAME}, "data": {POOL_KEY: addresses}});
         put::<ConfigMap>(world, &map);
@@ -360,6 +382,11 @@ mod tests {
         }
         pool(&mut world, "10.0.0.1");
         assert_eq!(chosen(&world, "new"), "", "the pool is used up");
+        pool(&mut world, "10.0.0.1-10.0.0.3");
+        let settings =
+            json!({"metadata": {"namespace": NAMESPACE, "name": SETTINGS_NAME}, "data": {VIRTUAL_IP_KEY: "10.0.0.2"}});
+        put::<ConfigMap>(&mut world, &settings);
+        assert_eq!(chosen(&world, "new"), "10.0.0.3", "the API has the other one");
     }
 
     #[test]
@@ -377,12 +404,18 @@ mod tests {
                 &service(&format!("s{index}"), index, &format!("10.0.0.{index}")),
             );
         }
-        let shares = |world: &World| names.map(|name| announced_by(world, name));
+        let shares = |world: &World| names.map(|name| ranked(world, name, 0));
         let before = shares(&world);
         assert_eq!(before.iter().map(BTreeSet::len).sum::<usize>(), 30);
         assert!(before.iter().all(|share| share.len() > 2), "{before:?}");
+        let inherited = &ranked(&world, "a", 1) & &before[1];
         put::<Node>(&mut world, &node("b", "Unknown"));
         let after = shares(&world);
+        assert_eq!(
+            &after[0] - &before[0],
+            inherited,
+            "the first standby keeps what it took"
+        );
         assert!(after[1].is_empty() && after[0].is_superset(&before[0]) && after[2].is_superset(&before[2]));
         assert_eq!(after[0].len() + after[2].len(), 30);
         for name in names {
@@ -424,7 +457,7 @@ mod tests {
             let slice = json!({"metadata": {"namespace": "shop", "name": "web-1", "labels": {SERVICE_NAME: "web"}},
                 "endpoints": [{"nodeName": "a", "conditions": {"ready": false, "serving": serving, "terminating": true}}]});
             put::<EndpointSlice>(&mut world, &slice);
-            assert_eq!(announced_by(&world, "a").len(), usize::from(serving));
+            assert_eq!(ranked(&world, "a", 0).len(), usize::from(serving));
         }
     }
 }

@@ -10,7 +10,7 @@ use socket2::{Domain, Socket, Type};
 use trireme_node_base::limits::{NEXT_HOPS_PER_NAMESPACE_MAX, NEXT_HOPS_RESERVED_PER_NAMESPACE, NEXT_HOPS_SHARED_MAX};
 
 use super::{Kernel, Monitor, end_flows, stopping_chains};
-use crate::announcer::checksum;
+use crate::announcer::frames::checksum;
 use crate::lab::{Call, Lab, Reply, caller_address, serve};
 use crate::plan::cases::{A, B, C, D, Expected, NODE, OUTSIDE, address};
 use crate::plan::pod_table::PodPlan;

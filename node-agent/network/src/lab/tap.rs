@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::announcer::checksum;
+use crate::announcer::frames::checksum;
 
 const IP_HEADER_BYTES: usize = 20;
 /// Flags of segments with data.

@@ -611,6 +611,7 @@ fn the_address_of_a_load_balancer_does_not_lead_to_programs_of_the_node() {
     });
     let mut state = state([balanced]);
     state.nodes.get_mut("here").unwrap().announced_addresses = vec![BALANCER.into(), NODE.into()];
+    state.nodes.get_mut("here").unwrap().standby_addresses = [("10.88.0.77".into(), 1)].into();
     let thief = NetworkNode {
         name: "thief".into(),
         addresses: vec![BALANCER.into()],
@@ -620,6 +621,7 @@ fn the_address_of_a_load_balancer_does_not_lead_to_programs_of_the_node() {
     for (to, port, expected) in [
         (BALANCER, PORT, "Passed"),
         (BALANCER, 22, "Refused"),
+        ("10.88.0.77", 22, "Refused"),
         (NODE, 22, "Passed"),
     ] {
         let to = SocketAddr::new(address(to), port);

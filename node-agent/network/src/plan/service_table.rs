@@ -292,10 +292,10 @@ impl ServicePlan {
         addresses.copied().collect()
     }
 
-    /// Notes the addresses that this machine has for load balancers only.
+    /// Notes the addresses that this machine has, or may take over, for load balancers only.
     fn update_announced(&mut self, state: &NetworkState) {
         let own = self.local.names.iter().filter_map(|name| state.nodes.get(name));
-        let texts = own.flat_map(|node| &node.announced_addresses);
+        let texts = own.flat_map(|node| node.announced_addresses.iter().chain(node.standby_addresses.keys()));
         let announced: BTreeSet<IpAddr> = texts.filter_map(|text| text.parse().ok()).collect();
         let announced = &announced - &self.local.all_addresses;
         for family in &mut self.tables {

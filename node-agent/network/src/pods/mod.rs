@@ -7,7 +7,7 @@
 
 mod attachment;
 mod neighbour_watch;
-mod netlink;
+pub(crate) mod netlink;
 mod next_hops;
 mod node_network;
 mod peers;
@@ -70,24 +70,6 @@ pub(super) fn add_local_address(address: IpAddr) -> io::Result<()> {
 pub(super) fn remove_local_address(address: IpAddr) -> io::Result<()> {
     let (mut kernel, index) = loopback()?;
     kernel.remove_address(index, address)
-}
-
-/// Makes an address one of the interface that has the address `own`.
-pub(super) fn add_link_address(own: IpAddr, address: IpAddr) -> io::Result<()> {
-    let mut kernel = netlink::Kernel::open()?;
-    let found = kernel.addresses()?.into_iter().find(|(_, known)| *known == own);
-    let (index, _) = found.ok_or_else(|| {
-        let text = format!("no interface has the node's address {own}");
-        io::Error::new(io::ErrorKind::NotFound, text)
-    })?;
-    kernel.add_passive_address(index, address)
-}
-
-/// Takes an address from the interface that has it.
-pub(super) fn remove_link_address(address: IpAddr) -> io::Result<()> {
-    let mut kernel = netlink::Kernel::open()?;
-    let found = kernel.addresses()?.into_iter().find(|(_, known)| *known == address);
-    found.map_or(Ok(()), |(index, _)| kernel.remove_address(index, address))
 }
 
 fn loopback() -> io::Result<(netlink::Kernel, u32)> {

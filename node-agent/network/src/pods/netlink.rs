@@ -9,7 +9,9 @@ use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage,
     NetlinkPayload,
 };
-use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo};
+use netlink_packet_route::address::{
+    AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
+};
 use netlink_packet_route::link::{
     InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute, LinkExtentMask, LinkFlags, LinkInfo, LinkMessage,
 };
@@ -53,7 +55,7 @@ const ALIGNMENT_BYTES: usize = 4;
 pub(super) type PermanentNeighbour = (u32, IpAddr, [u8; 6]);
 
 /// A connection to the kernel. It stays with the network namespace that its thread was in when it was opened.
-pub(super) struct Kernel {
+pub(crate) struct Kernel {
     socket: Socket,
     sequence: u32,
 }
@@ -74,12 +76,21 @@ pub(super) struct Interface {
     pub(super) tunnel: Option<(IpAddr, u16)>,
 }
 
+/// An address of an interface.
+pub(crate) struct AssignedAddress {
+    /// Index of the interface.
+    pub(crate) interface: u32,
+    pub(crate) address: IpAddr,
+    /// It is a deprecated /32 or /128, as [`Kernel::renew_virtual_address`] assigns them.
+    pub(crate) is_virtual: bool,
+}
+
 /// Way from the host to an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Path {
-    pub(super) kind: PathKind,
+pub(crate) struct Path {
+    pub(crate) kind: PathKind,
     /// Index of the interface.
-    pub(super) interface: u32,
+    pub(crate) interface: u32,
     /// The router.
     pub(super) gateway: Option<IpAddr>,
     /// Largest packet on the way, as far as the host knows, in bytes.
@@ -87,7 +98,7 @@ pub(super) struct Path {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PathKind {
+pub(crate) enum PathKind {
     /// The address is one of the host's own.
     Local,
     /// The address is on the interface's link.
@@ -143,7 +154,7 @@ pub(super) enum Existing {
 
 impl Kernel {
     /// Connects to the network namespace of this thread.
-    pub(super) fn open() -> io::Result<Self> {
+    pub(crate) fn open() -> io::Result<Self> {
         let mut socket = Socket::new(NETLINK_ROUTE)?;
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
@@ -298,30 +309,36 @@ impl Kernel {
 
     /// Gives an interface an address without a network around it. One that it has already is fine.
     pub(super) fn add_address(&mut self, index: u32, address: IpAddr) -> io::Result<()> {
-        self.add_single(single_address(index, address))
-    }
-
-    /// Like [`Kernel::add_address`], but the host's own connections do not begin at this address.
-    pub(super) fn add_passive_address(&mut self, index: u32, address: IpAddr) -> io::Result<()> {
-        let mut message = single_address(index, address);
-        // IPv4 takes the first address of an interface anyway. IPv6 avoids one whose preferred lifetime is over.
-        if address.is_ipv6() {
-            let mut lifetimes = CacheInfo::default();
-            lifetimes.ifa_valid = u32::MAX;
-            message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
-        }
-        self.add_single(message)
-    }
-
-    fn add_single(&mut self, message: AddressMessage) -> io::Result<()> {
+        let message = single_address(index, address);
         match self.change(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL) {
             Err(error) if !is(&error, Errno::EEXIST) => Err(error),
             _ => Ok(()),
         }
     }
 
+    /// Assigns a virtual address, or restarts its lifetime; `u32::MAX` seconds never end.
+    pub(crate) fn renew_virtual_address(
+        &mut self,
+        index: u32,
+        address: IpAddr,
+        lifetime_seconds: u32,
+    ) -> io::Result<()> {
+        let mut message = single_address(index, address);
+        // The preferred lifetime is 0, so IPv6 does not choose it as a source. IPv4 chooses the address of the subnet anyway.
+        let mut lifetimes = CacheInfo::default();
+        lifetimes.ifa_valid = lifetime_seconds;
+        message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
+        if address.is_ipv6() {
+            // The route to it would outlive the address.
+            message.attributes.push(AddressAttribute::Flags(
+                AddressFlags::Nodad | AddressFlags::Noprefixroute,
+            ));
+        }
+        self.change(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)
+    }
+
     /// Takes an address from an interface. One that it does not have is fine.
-    pub(super) fn remove_address(&mut self, index: u32, address: IpAddr) -> io::Result<()> {
+    pub(crate) fn remove_address(&mut self, index: u32, address: IpAddr) -> io::Result<()> {
         match self.change(RouteNetlinkMessage::DelAddress(single_address(index, address)), 0) {
             Err(error) if !is(&error, Errno::EADDRNOTAVAIL) => Err(error),
             _ => Ok(()),
@@ -329,7 +346,13 @@ impl Kernel {
     }
 
     /// The addresses of all interfaces, with the interfaces' indexes.
-    pub(super) fn addresses(&mut self) -> io::Result<Vec<(u32, IpAddr)>> {
+    pub(crate) fn addresses(&mut self) -> io::Result<Vec<(u32, IpAddr)>> {
+        let assigned = self.assigned_addresses()?.into_iter();
+        Ok(assigned.map(|local| (local.interface, local.address)).collect())
+    }
+
+    /// Like [`Kernel::addresses`], with more detail.
+    pub(crate) fn assigned_addresses(&mut self) -> io::Result<Vec<AssignedAddress>> {
         let answer = self.request(RouteNetlinkMessage::GetAddress(AddressMessage::default()), NLM_F_DUMP)?;
         let addresses = answer.into_iter().filter_map(|message| {
             let RouteNetlinkMessage::NewAddress(message) = message else {
@@ -344,7 +367,13 @@ impl Kernel {
                 }
             }
             // Only IPv4 tells both.
-            Some((message.header.index, local.or(peer)?))
+            let (header, address) = (message.header, local.or(peer)?);
+            let is_single = header.prefix_len == AddressRange::single(address).prefix();
+            Some(AssignedAddress {
+                interface: header.index,
+                address,
+                is_virtual: is_single && header.flags.contains(AddressHeaderFlags::Deprecated),
+            })
         });
         Ok(addresses.collect())
     }
@@ -367,7 +396,7 @@ impl Kernel {
     }
 
     /// Returns the way from the host to an address; `None` if there is none. Nothing is sent.
-    pub(super) fn path(&mut self, address: IpAddr) -> io::Result<Option<Path>> {
+    pub(crate) fn path(&mut self, address: IpAddr) -> io::Result<Option<Path>> {
         let mut message = RouteMessage::default();
         message.header.address_family = family(address);
         message.header.destination_prefix_length = AddressRange::single(address).prefix();
