@@ -22,6 +22,7 @@ mod plugins;
 mod reload;
 mod support;
 mod usage;
+mod virtual_ip;
 mod words;
 
 use std::ffi::OsString;

@@ -65,6 +65,7 @@ fn start(directory: &Path, name: &str, start: Start) -> Running {
         network: Default::default(),
         audit_policy: Default::default(),
         authentication: Default::default(),
+        virtual_ip: Default::default(),
         explain_connection: None,
         switcher: Default::default(),
         #[cfg(any(debug_assertions, feature = "faults"))]

@@ -61,6 +61,7 @@ enum Verb {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   trireme install server --cluster-init --with-agent
+  trireme install server --cluster-init --virtual-ip 10.0.0.100
   trireme install server --join 10.0.0.1:6443 --token TOKEN --with-agent
   trireme install server --cluster-init --print
 

@@ -31,7 +31,7 @@ use trireme_store::Timings;
 use crate::config_file::flags::FileFlags;
 use crate::launch::{Launch, Probe};
 use crate::otlp::{self, Collector};
-use crate::{config_file, notify};
+use crate::{config_file, notify, virtual_ip};
 
 /// Flags of `server`.
 #[derive(Debug, Args)]
@@ -85,6 +85,9 @@ pub(crate) struct ServerArgs {
     /// Additional name or address for the certificate; repeatable; without it, a restart keeps the known ones
     #[arg(long, value_name = "NAME")]
     tls_san: Vec<String>,
+    /// Setting of the cluster: unused address in the servers' subnet at which one of them always serves the API (default: none)
+    #[arg(long, value_name = "IP")]
+    virtual_ip: Option<String>,
     /// Setting of the cluster: keep the history of at least this long, for `undo`, paged lists and watches (default: 5m)
     #[arg(long, value_name = "DURATION")]
     history_min_age: Option<String>,
@@ -223,6 +226,7 @@ impl ServerArgs {
             network,
             audit_policy: watch::Sender::new(audit_policy),
             authentication,
+            virtual_ip: Default::default(),
             explain_connection: Some(super::debug::explain_connection),
             switcher: Default::default(),
             #[cfg(any(debug_assertions, feature = "faults"))]
@@ -239,6 +243,7 @@ impl ServerArgs {
                 Setting::DefaultTolerationSeconds => &self.default_toleration_seconds,
                 Setting::HistoryMinAge => &self.history_min_age,
                 Setting::HistoryMinRevisions => &self.history_min_revisions,
+                Setting::VirtualIp => &self.virtual_ip,
             };
             if let Some(value) = given {
                 set_setting(&mut settings, setting, value)?;
@@ -434,6 +439,17 @@ pub(crate) fn run(args: ServerArgs, from_file: FileFlags) -> Result<()> {
         if !down_time.is_zero() && tokio::time::timeout(down_time, shutdown.cancelled()).await.is_ok() {
             return Ok(());
         }
+        match virtual_ip::check_flag(&config).await {
+            // A member must start, also after its cluster has changed the setting.
+            Err(failure) if identity_in(&config.data_dir).is_some() => {
+                tracing::warn!(error = failure.message, "ignored --virtual-ip");
+                config
+                    .settings
+                    .set(Setting::VirtualIp, &Setting::VirtualIp.default_value())?;
+            }
+            checked => checked?,
+        }
+        virtual_ip::announce(&config.virtual_ip).context("cannot start the announcer of the virtual IP")?;
         if let Some(collector) = collector {
             otlp::start(collector, traces_per_million, config.name.clone())?;
         }

@@ -65,6 +65,12 @@ pub(crate) async fn prepare(
     let findings = if is_image {
         Vec::new()
     } else {
+        if let args::Command::Server(server) = parse_alone(&whole, daemon)? {
+            // Without root, the checks below report that instead.
+            if nix::unistd::geteuid().is_root() {
+                crate::virtual_ip::check_flag(&server.config()?).await?;
+            }
+        }
         let is_running = service::is_active(daemon).await || (has_joined && !service::has_systemd());
         checks::check(&machine::look(&data_dir), &needs(command, &whole, is_running)?)
     };

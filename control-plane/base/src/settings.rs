@@ -2,12 +2,15 @@
 //!
 //! They are stored in a ConfigMap, whose keys are the names of the flags of `trireme server`. A missing key has its default.
 
-use std::{collections::BTreeMap, str::FromStr, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, str::FromStr, time::Duration};
 
 use jiff::SignedDuration;
 use trireme_apimachinery::limits::DEFAULT_TOLERATION_SECONDS;
 use trireme_kv::retention::Retention;
-use trireme_world::controller::selection::ControllerSelection;
+use trireme_world::{
+    controller::selection::ControllerSelection,
+    network::load_balancing::{SETTINGS_NAME, VIRTUAL_IP_KEY},
+};
 
 use crate::limits::HISTORY_AGE_MIN;
 
@@ -15,7 +18,7 @@ use crate::limits::HISTORY_AGE_MIN;
 pub const NAMESPACE: &str = "kube-system";
 
 /// Name of the ConfigMap. Users have their own `cluster-settings`, often in every namespace.
-pub const NAME: &str = "trireme-settings";
+pub const NAME: &str = SETTINGS_NAME;
 
 /// A setting of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +31,8 @@ pub enum Setting {
     HistoryMinAge,
     /// Minimum number of revisions in the history.
     HistoryMinRevisions,
+    /// Address of the API that moves between the servers, or `none`.
+    VirtualIp,
 }
 
 /// A name or a value is invalid.
@@ -50,11 +55,12 @@ pub enum SettingError {
 
 impl Setting {
     /// All settings, ordered by name.
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::Controllers,
         Self::DefaultTolerationSeconds,
         Self::HistoryMinAge,
         Self::HistoryMinRevisions,
+        Self::VirtualIp,
     ];
 
     /// Returns the name of its key and of its flag.
@@ -65,6 +71,7 @@ impl Setting {
             Self::DefaultTolerationSeconds => "default-toleration-seconds",
             Self::HistoryMinAge => "history-min-age",
             Self::HistoryMinRevisions => "history-min-revisions",
+            Self::VirtualIp => VIRTUAL_IP_KEY,
         }
     }
 
@@ -76,6 +83,7 @@ impl Setting {
             Self::DefaultTolerationSeconds => DEFAULT_TOLERATION_SECONDS.to_string(),
             Self::HistoryMinAge => age_text(Retention::default().min_age),
             Self::HistoryMinRevisions => Retention::default().min_revisions.to_string(),
+            Self::VirtualIp => "none".to_owned(),
         }
     }
 
@@ -103,6 +111,12 @@ impl Setting {
                 )),
                 None => Err("it must be a duration such as 90s, 5m or 24h".to_owned()),
             },
+            Self::VirtualIp if value == self.default_value() => Ok(value.to_owned()),
+            Self::VirtualIp => match value.parse() {
+                Ok(address) if is_routable(address) => Ok(address.to_string()),
+                Ok(_) => Err("it must be a unicast address in the servers' subnet".to_owned()),
+                Err(_) => Err("it must be one IPv4 or IPv6 address, without a port or prefix length".to_owned()),
+            },
         }
     }
 }
@@ -114,6 +128,14 @@ impl FromStr for Setting {
         let found = Self::ALL.into_iter().find(|setting| setting.name() == name);
         found.ok_or_else(|| SettingError::Unknown(name.to_owned()))
     }
+}
+
+fn is_routable(address: IpAddr) -> bool {
+    let is_special = match address {
+        IpAddr::V4(address) => address.is_broadcast() || address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local() || address.to_ipv4_mapped().is_some(),
+    };
+    !(is_special || address.is_unspecified() || address.is_loopback() || address.is_multicast())
 }
 
 fn parse_age(text: &str) -> Option<Duration> {
@@ -197,6 +219,11 @@ impl ClusterSettings {
     pub fn default_toleration_seconds(&self) -> i64 {
         let seconds = self.value(Setting::DefaultTolerationSeconds).parse();
         seconds.unwrap_or(DEFAULT_TOLERATION_SECONDS)
+    }
+
+    /// Returns the virtual IP of the API, if the cluster has one.
+    pub fn virtual_ip(&self) -> Option<IpAddr> {
+        self.value(Setting::VirtualIp).parse().ok()
     }
 
     /// Returns how much history compaction keeps.

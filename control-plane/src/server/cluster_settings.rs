@@ -1,6 +1,6 @@
 //! Applies the cluster's settings on this server, at its start and after each change.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{convert::Infallible, net::IpAddr, sync::Arc};
 
 use tokio::sync::watch;
 use trireme_base::{limits::SETTINGS_RETRY_PAUSE, settings::ClusterSettings, status::ApiError};
@@ -17,6 +17,8 @@ pub(super) struct SettingsFollower {
     pub(super) flags: ClusterSettings,
     /// Controllers that this server runs while it leads; `None` until the settings were read.
     pub(super) controllers: watch::Sender<Option<ControllerSelection>>,
+    /// Receives the virtual IP; `None` if this server ignores it.
+    pub(super) virtual_ip: Option<watch::Sender<Option<IpAddr>>>,
 }
 
 impl SettingsFollower {
@@ -47,6 +49,9 @@ impl SettingsFollower {
         self.registry
             .set_default_toleration(settings.default_toleration_seconds());
         self.store.set_retention(settings.retention());
+        if let Some(virtual_ip) = &self.virtual_ip {
+            virtual_ip.send_replace(settings.virtual_ip());
+        }
         let selection = Some(settings.controllers());
         // Each value that is sent starts the leader's loops again.
         if *self.controllers.borrow() != selection {

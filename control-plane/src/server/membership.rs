@@ -1,8 +1,13 @@
 //! Maintains this server's membership: promotes it to a voter, publishes new servers, and renews its certificate.
 
-use std::{path::PathBuf, pin::pin, sync::Arc};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    pin::pin,
+    sync::Arc,
+};
 
-use tokio::{task::JoinSet, time::MissedTickBehavior};
+use tokio::{sync::watch, task::JoinSet, time::MissedTickBehavior};
 use trireme_base::{
     environment::Environment,
     limits::{CERTIFICATE_CHECK_PERIOD, PROMOTION_RETRY},
@@ -25,6 +30,7 @@ pub(super) fn spawn(
     tasks: &mut JoinSet<Result<(), ServerError>>,
     server_dir: &ServerDirectory,
     server: &Server,
+    api_port: u16,
     certificates: Arc<CertificateSource>,
     environment: Environment,
 ) {
@@ -34,6 +40,8 @@ pub(super) fn spawn(
         server.store.clone(),
         server.servers.clone(),
         admin_access.clone(),
+        server.virtual_ip.subscribe(),
+        api_port,
     )));
     let renewal = Renewal {
         directory: server_dir.directory().to_owned(),
@@ -42,6 +50,7 @@ pub(super) fn spawn(
         certificate_pem: server_dir.certificate_pem.clone(),
         profile: server_dir.identity.profile(),
         api_names: Vec::new(),
+        virtual_ip: server.virtual_ip.subscribe(),
         admin_access,
         environment,
     };
@@ -91,22 +100,37 @@ async fn become_voter(store: &Store) {
     }
 }
 
-/// Updates the addresses of all servers for agents and for the administrator's kubeconfig.
+/// Updates the addresses of all servers for agents and for the administrator's kubeconfig. Only the kubeconfig gets the
+/// virtual IP, as its first address: agents must reach servers that have no quorum.
 async fn follow_members(
     store: Arc<Store>,
     servers: Arc<ServerList>,
     admin_access: Arc<AdminAccess>,
+    mut virtual_ip: watch::Receiver<Option<IpAddr>>,
+    api_port: u16,
 ) -> Result<(), ServerError> {
     let mut members = store.members_watch();
+    let mut written = servers.get();
     loop {
         let addresses = api_addresses(&members.borrow_and_update());
         if !addresses.is_empty() && servers.get() != addresses {
             servers.set(addresses.clone());
-            if let Err(error) = admin_access.set_servers(&addresses) {
+        }
+        let first = virtual_ip
+            .borrow_and_update()
+            .map(|address| SocketAddr::new(address, api_port).to_string());
+        let endpoints = [first.as_slice(), &addresses].concat();
+        if !addresses.is_empty() && written != endpoints {
+            written = endpoints;
+            if let Err(error) = admin_access.set_servers(&written) {
                 tracing::warn!(%error, "cannot write the server addresses to admin.kubeconfig");
             }
         }
-        if members.changed().await.is_err() {
+        let changed = tokio::select! {
+            changed = members.changed() => changed,
+            Ok(()) = virtual_ip.changed() => Ok(()),
+        };
+        if changed.is_err() {
             return Err(ServerError::Ended {
                 what: "following the members",
                 why: "store stopped".into(),
@@ -147,6 +171,7 @@ struct Renewal {
     profile: Profile,
     /// Names by which pods reach the API servers; empty until they are known.
     api_names: Vec<String>,
+    virtual_ip: watch::Receiver<Option<IpAddr>>,
     admin_access: Arc<AdminAccess>,
     environment: Environment,
 }
@@ -161,10 +186,8 @@ impl Renewal {
             tokio::select! {
                 _ = ticks.tick() => {}
                 Ok(()) = authorities.changed() => {}
-                names = &mut names, if self.api_names.is_empty() => {
-                    self.profile = self.profile.also_named(&names);
-                    self.api_names = names;
-                }
+                Ok(()) = self.virtual_ip.changed() => {}
+                names = &mut names, if self.api_names.is_empty() => self.api_names = names,
             }
             match self.renew_if_due() {
                 Ok(false) => {}
@@ -185,13 +208,14 @@ impl Renewal {
         let now = self.environment.timestamp();
         let authority = self.authorities.present().presented.clone();
         let is_own = self.certificates.authority().as_ref() == Some(authority.certificate_der());
-        if is_own
-            && !renewal_due(&self.certificate_pem, &authority, now)?
-            && has_names(&self.certificate_pem, &self.api_names)?
+        let mut names = self.api_names.clone();
+        names.extend(self.virtual_ip.borrow().map(|address| address.to_string()));
+        if is_own && !renewal_due(&self.certificate_pem, &authority, now)? && has_names(&self.certificate_pem, &names)?
         {
             return Ok(false);
         }
-        let issued = authority.issue_with_key(&self.profile, self.environment.bytes(), now)?;
+        let profile = self.profile.clone().also_named(&names);
+        let issued = authority.issue_with_key(&profile, self.environment.bytes(), now)?;
         save_certificate(&self.directory, &issued.certificate_pem, &issued.key_pem)?;
         self.certificates.replace(&issued.certificate_pem, &issued.key_pem)?;
         self.certificate_pem = issued.certificate_pem;

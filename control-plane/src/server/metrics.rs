@@ -25,16 +25,16 @@ use trireme_proto::{
 };
 use trireme_world::{World, state_metrics::StateMetrics};
 
-use super::Server;
+use super::{Server, VirtualIpChannels};
 
 impl Server {
     /// Returns the routes of all pages on the API port.
-    pub(super) fn metrics_routes(&self) -> Router {
+    pub(super) fn metrics_routes(&self, virtual_ip: VirtualIpChannels) -> Router {
         let scheduler = self.loop_metrics("kube-scheduler", LeaderMetrics::collect_scheduler);
         let controllers = self.loop_metrics("kube-controller-manager", LeaderMetrics::collect_controllers);
         let mut router = state_metrics_router("/metrics/kube-state-metrics", self.state_metrics());
         for (path, source) in [
-            ("/metrics", self.api_metrics()),
+            ("/metrics", self.api_metrics(virtual_ip)),
             ("/metrics/slis", self.health_metrics()),
             ("/metrics/etcd", self.store_metrics()),
             ("/metrics/kube-scheduler", scheduler),
@@ -63,7 +63,7 @@ impl Server {
     }
 
     /// Returns the page of the API server.
-    fn api_metrics(&self) -> MetricsSource {
+    fn api_metrics(&self, virtual_ip: VirtualIpChannels) -> MetricsSource {
         let (requests, audit, registry) = (self.requests.clone(), self.audit.clone(), self.registry.clone());
         let (world, certificates) = (self.world.clone(), self.held_certificates.clone());
         let store = self.store.clone();
@@ -73,6 +73,12 @@ impl Server {
             world.read(|world| add_objects(world, page));
             add_certificates(&certificates, page);
             super::upgrade::collect(&store, page);
+            let holds = f64::from(!virtual_ip.held.borrow().is_empty());
+            page.gauge(
+                "trireme_server_holds_virtual_ip",
+                "1 if this server holds the API's virtual IP.",
+                holds,
+            );
             let help = "Audit records that were lost because the disk was too slow or full.";
             page.count("trireme_audit_records_dropped_total", help, audit.dropped());
             let now = registry.environment().timestamp().as_millisecond() as f64 / 1_000.0;

@@ -14,8 +14,13 @@ mod metrics;
 mod quarantined;
 mod restored_state;
 mod upgrade;
+mod virtual_ip;
 
-use std::{net::SocketAddr, path::PathBuf, sync::Arc};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+};
 
 pub use admin_access::new_admin_kubeconfig;
 pub(crate) use directory::STORE_DIR;
@@ -79,6 +84,7 @@ use trireme_policy::audit::AuditPolicy;
 use trireme_proto::v1::server_internal_server::ServerInternalServer;
 use trireme_registry::{Registry, aggregation::AggregatedServers, world_cache::WorldCache};
 use trireme_store::{MemberNode, OpenError, Store, StoreConfig, Timings};
+pub use virtual_ip::{VirtualIpChannels, VirtualIpClaim};
 
 static NETWORK_FEED: LoopThread = LoopThread::new("network-feed");
 use cluster_settings::SettingsFollower;
@@ -122,6 +128,8 @@ pub struct ServerConfig {
     pub authentication: AuthenticationConfig,
     /// Explains connections for the web page. Without it the page cannot.
     pub explain_connection: Option<ConnectionExplainer>,
+    /// Connection to the announcer of the virtual IP.
+    pub virtual_ip: VirtualIpChannels,
     /// Takes the orders of upgrades. The server ends when it is told to leave.
     pub switcher: Arc<Switcher>,
     /// Faults to inject.
@@ -245,7 +253,7 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     server.registry.set_initial_network(config.network.clone());
     let upgrader = upgrade::spawn(&mut tasks, &server_dir, &server, config.switcher.clone());
     let api_tls = listener_tls()?;
-    let metrics = server.metrics_routes();
+    let metrics = server.metrics_routes(config.virtual_ip.clone());
     let cluster = server.cluster(&server_dir);
     let page = page_router(server.page(cluster.clone(), &config), server.tokens.clone());
     let router = api_router(
@@ -262,14 +270,21 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     let router = audited(router, server.recorder());
     let stop_clients = stop.child_token();
     let stop_api = stop_clients.child_token();
-    let api_listener = api_listener.following(authorities.roots().clone());
-    let api_listener = api_listener.stopped_by(server.partition.clone());
+    let (roots, partition) = (authorities.roots().clone(), server.partition.clone());
+    let held = config.virtual_ip.held.subscribe();
+    let serve_api = move |listener: BoundListener, stop| {
+        let listener = listener.following(roots.clone()).stopped_by(partition.clone());
+        let listener = listener.with_virtual_ips(held.clone());
+        listener.serve(api_tls.clone(), router.clone(), AllowedClients::Anyone, stop)
+    };
+    let api_address = api_listener.address();
+    let serving = serve_api(api_listener, stop_api.clone());
     tasks.spawn(trireme_task::boxed(async move {
-        api_listener
-            .serve(api_tls, router, AllowedClients::Anyone, stop_api)
-            .await;
+        serving.await;
         Ok(())
     }));
+    let serving = virtual_ip::listen(api_address, config.virtual_ip.held.subscribe(), stop_api, serve_api);
+    tasks.spawn(trireme_task::boxed(async move { match serving.await {} }));
     let etcd_host = etcd::Host {
         server: &server,
         advertise_host: &config.advertise_host,
@@ -284,7 +299,14 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
         }));
     }
     authority::spawn(&mut tasks, &server_dir, &server);
-    membership::spawn(&mut tasks, &server_dir, &server, certificates, environment);
+    membership::spawn(
+        &mut tasks,
+        &server_dir,
+        &server,
+        api_address.port(),
+        certificates,
+        environment,
+    );
     tracing::info!(
         server = server_dir.identity.name,
         id = server_dir.identity.server_id,
@@ -313,6 +335,7 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     server.audit.flush().await;
     let quarantine = store.quarantined();
     store.shutdown().await;
+    config.virtual_ip.release().await;
     stop_profile().await;
     match quarantine {
         Some(cause) if !shutdown.is_cancelled() => {
@@ -407,6 +430,8 @@ pub(crate) struct Server {
     aggregated: Arc<AggregatedServers>,
     requests: Arc<RequestMetrics>,
     leader_metrics: Arc<LeaderMetrics>,
+    /// The cluster's virtual IP.
+    virtual_ip: watch::Sender<Option<IpAddr>>,
 }
 
 impl Server {
@@ -491,6 +516,7 @@ impl Server {
             restore_hold: Arc::new(RestoreHold::new(&server_dir.identity.cluster_id)),
             requests: Arc::default(),
             leader_metrics: Arc::default(),
+            virtual_ip: watch::Sender::default(),
             network: NetworkFeed::new(),
             tunnel,
             store,
@@ -642,7 +668,17 @@ impl Server {
             registry: self.registry.clone(),
             flags: config.settings.clone(),
             controllers,
+            // A local copy of a cluster, restored from a backup, must not take the address of the original.
+            virtual_ip: (!config.listen.ip().is_loopback()).then(|| self.virtual_ip.clone()),
         };
+        let claimant = virtual_ip::Claimant {
+            setting: self.virtual_ip.subscribe(),
+            claim: config.virtual_ip.claim.clone(),
+            store: self.store.clone(),
+            registry: self.registry.clone(),
+            readiness: self.readiness(),
+        };
+        tasks.spawn(trireme_task::boxed(async move { match claimant.run().await {} }));
         tasks.spawn(trireme_task::boxed(async move { match follower.run().await {} }));
         let recovery = self.recovery.clone();
         tasks.spawn(trireme_task::boxed(async move { match recovery.follow().await {} }));

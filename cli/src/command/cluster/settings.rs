@@ -31,15 +31,17 @@ pub(super) struct SettingsArgs {
 
 pub(super) async fn run(args: SettingsArgs, session: &Session) -> Result<()> {
     let changes = parse(&args.changes)?;
-    let map = if changes.is_empty() {
-        let place = reference(Discovery::built_in().resource("configmaps")?, NAMESPACE, NAME);
-        session.resources().get_opt(&place).await?
-    } else {
-        Some(change(changes, session).await?)
-    };
-    let texts = map.iter().flat_map(|map| map.texts("/data"));
-    let data = texts.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let (settings, _) = ClusterSettings::read(&data.collect());
+    let place = reference(Discovery::built_in().resource("configmaps")?, NAMESPACE, NAME);
+    let mut settings = settings_in(session.resources().get_opt(&place).await?.as_ref());
+    let virtual_ip = changes
+        .get(Setting::VirtualIp.name())
+        .and_then(|value| value.as_str()?.parse().ok());
+    if let Some(address) = virtual_ip.filter(|_| virtual_ip != settings.virtual_ip()) {
+        crate::virtual_ip::check(address).await?;
+    }
+    if !changes.is_empty() {
+        settings = settings_in(Some(&change(changes, session).await?));
+    }
     let json = || {
         let values = Setting::ALL.map(|setting| (setting.name().to_owned(), Value::from(settings.value(setting))));
         Value::Object(values.into_iter().collect())
@@ -55,6 +57,12 @@ pub(super) async fn run(args: SettingsArgs, session: &Session) -> Result<()> {
         }
         table.render(true)
     })
+}
+
+fn settings_in(map: Option<&Object>) -> ClusterSettings {
+    let texts = map.into_iter().flat_map(|map| map.texts("/data"));
+    let data = texts.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    ClusterSettings::read(&data.collect()).0
 }
 
 /// Checks all changes, and returns them as a merge patch of the ConfigMap's data.

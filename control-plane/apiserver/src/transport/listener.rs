@@ -2,7 +2,16 @@
 //!
 //! Every quantity that a client controls has a limit here (invariant I9).
 
-use std::{convert::Infallible, future::pending, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    future::pending,
+    io,
+    net::{IpAddr, SocketAddr},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::body::Body;
 use futures::FutureExt;
@@ -17,7 +26,7 @@ use rustls_pki_types::UnixTime;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
     time::Instant,
 };
 use tokio_rustls::TlsAcceptor;
@@ -133,6 +142,8 @@ pub struct BoundListener {
     roots: Option<Arc<TrustedRoots>>,
     /// Switch that stops the connections of other servers.
     partition: Option<Arc<Partition>>,
+    /// Virtual IPs that this server holds.
+    virtual_ips: Option<watch::Receiver<BTreeSet<IpAddr>>>,
 }
 
 /// State that all connections of a port share.
@@ -182,6 +193,7 @@ impl BoundListener {
             bounds,
             roots: None,
             partition: None,
+            virtual_ips: None,
         })
     }
 
@@ -197,6 +209,26 @@ impl BoundListener {
     pub fn stopped_by(mut self, partition: Arc<Partition>) -> Self {
         self.partition = Some(partition);
         self
+    }
+
+    /// Closes the connections to a virtual IP when it leaves `held`. Idle watches would otherwise hang until a ping fails.
+    #[must_use]
+    pub fn with_virtual_ips(mut self, held: watch::Receiver<BTreeSet<IpAddr>>) -> Self {
+        self.virtual_ips = Some(held);
+        self
+    }
+
+    /// Completes when the virtual IP that `stream` is connected to leaves this server; never for other addresses.
+    fn address_moved(&self, stream: &TcpStream) -> impl Future<Output = ()> + use<> {
+        let (held, local) = (self.virtual_ips.clone(), stream.local_addr());
+        let watched = held.zip(local.ok().map(|local| local.ip().to_canonical()));
+        let watched = watched.filter(|(held, local)| held.borrow().contains(local));
+        async move {
+            match watched {
+                Some((mut held, local)) => drop(held.wait_for(|held| !held.contains(&local)).await),
+                None => pending().await,
+            }
+        }
     }
 
     /// Sets other limits.
@@ -274,6 +306,7 @@ impl BoundListener {
             let counted = port.add(address.ip());
             connections.spawn(trireme_task::boxed(serve_until_displaced(
                 shared.clone(),
+                self.address_moved(&stream),
                 stream,
                 address,
                 counted,
@@ -345,6 +378,7 @@ fn http_builder(headers: Duration, role: Role) -> auto::Builder<TokioExecutor> {
 
 async fn serve_until_displaced(
     shared: Arc<Shared>,
+    address_moved: impl Future<Output = ()>,
     stream: TcpStream,
     address: SocketAddr,
     counted: CountedConnection,
@@ -358,6 +392,7 @@ async fn serve_until_displaced(
             // A session after a handover has a task of its own.
             closing.cancel();
         }
+        () = address_moved => closing.cancel(),
         () = Box::pin(serve_connection(shared, stream, address, counted.clone(), closing.clone())) => {}
     }
 }

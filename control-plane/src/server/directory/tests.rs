@@ -28,6 +28,7 @@ fn config(directory: &Path, host: &str, alt_names: &[&str]) -> ServerConfig {
         network: Default::default(),
         audit_policy: Default::default(),
         authentication: Default::default(),
+        virtual_ip: Default::default(),
         explain_connection: None,
         switcher: Default::default(),
         #[cfg(any(debug_assertions, feature = "faults"))]
