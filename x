@@ -234,6 +234,8 @@ protoc protobuf-compiler
 python3 python3
 PACKAGES
     (install_packages) <<'PACKAGES' || say "tests that need these packages will be skipped"
+arping iputils-arping
+ndisc6 ndisc6
 etcd etcd-server
 etcdctl etcd-client
 /usr/lib/python3*/ensurepip/__init__.py python3-venv

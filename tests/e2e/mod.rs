@@ -35,5 +35,6 @@ mod streams;
 mod ui;
 mod undo;
 mod upgrade;
+mod virtual_addresses;
 mod wishes;
 mod workloads;

@@ -17,5 +17,5 @@ pub use look::{PATIENCE, condition, number, rows, runs, text};
 pub use metrics::metrics;
 pub use namespace::Namespace;
 pub use ports::free_ports;
-pub use site::{Machine, Site};
+pub use site::{Machine, Net, Site};
 pub use wait::{poll_until, wait_until};

@@ -54,7 +54,7 @@ pub struct Machine {
 }
 
 /// The link between the machines.
-struct Net {
+pub struct Net {
     /// Part of all addresses. The lock keeps it from others.
     number: u8,
     _lock: Flock<File>,
@@ -114,26 +114,7 @@ impl Site {
 
     /// Plugs a machine without an agent into the switch.
     pub fn plug(&self, name: &str, last: u8) -> Result<Machine> {
-        let (namespace, addresses) = (Namespace::new()?, self.addresses(last));
-        let switch = &self.net.switch;
-        namespace.run(&format!(
-            "ip link add eth0 type veth peer name {name} netns {}",
-            switch.process()
-        ))?;
-        namespace.run(&format!("ip address add {}/24 dev eth0", addresses[0]))?;
-        namespace.run(&format!("ip address add {}/64 dev eth0 nodad", addresses[1]))?;
-        namespace.run("ip link set eth0 up")?;
-        // Without a default route of the family, the kernel refuses packets to services before the packet filter sees them.
-        for router in self.addresses(SERVERS) {
-            namespace.run(&format!("ip route add default via {router}"))?;
-        }
-        switch.run(&format!("ip link set {name} master lan up"))?;
-        Ok(Machine {
-            name: name.to_owned(),
-            addresses,
-            namespace,
-            agent: None,
-        })
+        self.net.plug(name, last)
     }
 
     /// Starts the agent of a node.
@@ -176,9 +157,7 @@ impl Site {
 
     /// Cuts a machine off from the others, or connects it again.
     pub fn set_link(&self, machine: &Machine, is_up: bool) -> Result<()> {
-        let state = if is_up { "up" } else { "down" };
-        let port = &machine.name;
-        self.net.switch.run(&format!("ip link set {port} {state}")).map(drop)
+        self.net.set_link(machine, is_up)
     }
 
     /// Enters the nodes in the plan of the cluster, so that `trireme down` ends their pods.
@@ -225,7 +204,8 @@ impl Drop for Machine {
 }
 
 impl Net {
-    fn new() -> Result<Self> {
+    /// Creates the switch, and plugs the network of this process into it.
+    pub fn new() -> Result<Self> {
         // With 0, IPv6 addresses would have another short form.
         let (number, lock) = reserve("site", 1..=u8::MAX)?;
         let net = Self {
@@ -247,8 +227,39 @@ impl Net {
         Ok(net)
     }
 
+    /// Plugs a machine without an agent into the switch.
+    pub fn plug(&self, name: &str, last: u8) -> Result<Machine> {
+        let (namespace, addresses) = (Namespace::new()?, self.addresses(last));
+        let switch = &self.switch;
+        namespace.run(&format!(
+            "ip link add eth0 type veth peer name {name} netns {}",
+            switch.process()
+        ))?;
+        namespace.run(&format!("ip address add {}/24 dev eth0", addresses[0]))?;
+        namespace.run(&format!("ip address add {}/64 dev eth0 nodad", addresses[1]))?;
+        namespace.run("ip link set eth0 up")?;
+        // Without a default route of the family, the kernel refuses packets to services before the packet filter sees them.
+        for router in self.addresses(SERVERS) {
+            namespace.run(&format!("ip route add default via {router}"))?;
+        }
+        switch.run(&format!("ip link set {name} master lan up"))?;
+        Ok(Machine {
+            name: name.to_owned(),
+            addresses,
+            namespace,
+            agent: None,
+        })
+    }
+
+    /// Cuts a machine off from the others, or connects it again.
+    pub fn set_link(&self, machine: &Machine, is_up: bool) -> Result<()> {
+        let state = if is_up { "up" } else { "down" };
+        let port = &machine.name;
+        self.switch.run(&format!("ip link set {port} {state}")).map(drop)
+    }
+
     /// Addresses that no other network uses: 198.18.0.0/15 is for benchmarks (RFC 2544).
-    fn addresses(&self, last: u8) -> [String; 2] {
+    pub fn addresses(&self, last: u8) -> [String; 2] {
         let number = self.number;
         [format!("198.18.{number}.{last}"), format!("fd18:{number:x}::{last:x}")]
     }
