@@ -52,7 +52,7 @@ spec:
             severity: warning
           annotations:
             summary: The leader changes often.
-            description: "Slow disks, lost packets or starved processors make servers miss heartbeats."
+            description: "Lost packets or starved processors make servers miss heartbeats."
         - alert: TriremeServerQuarantined
           expr: max by (cluster) (trireme_store_alarms{kind="Corrupt"} or trireme_store_quarantined) > 0
           labels:
@@ -82,7 +82,7 @@ spec:
             severity: warning
           annotations:
             summary: A disk is slower than the heartbeat period.
-            description: "Writes on {{ $labels.instance }} are slow, and elections can follow. Move the data directory to a faster disk."
+            description: "Writes on {{ $labels.instance }} are slow. Move the data directory to a faster disk."
         - alert: TriremeRequestsRefused
           expr: rate(trireme_store_lane_refused_total[5m]) > 0
           for: 10m

@@ -11,8 +11,9 @@ use trireme_store::{Alarm, AlarmKind, Sizes, Store};
 
 use crate::support::{Cluster, PATIENCE, get, put, revision, write};
 
-/// Metrics covered by `watchers.rs`, `snapshots.rs`, `damage.rs`, and the load test in `tests/etcd/`.
-const ELSEWHERE: [&str; 11] = [
+/// Metrics covered by `watchers.rs`, `snapshots.rs`, `damage.rs`, and by `tests/etcd/` and `tests/e2e/availability.rs`.
+const ELSEWHERE: [&str; 12] = [
+    "trireme_store_slow_disk",
     "trireme_store_watch_events_encoded_total",
     "trireme_store_watch_history_reads_total",
     "trireme_store_watch_queued_bytes",

@@ -10,7 +10,7 @@ use trireme_tests::{
         history::WriteOutcome,
         workload::{Progress, spawn_writer},
     },
-    harness::{Cluster, ClusterOptions, condition, etcd::EtcdOptions, faults::Sandbox},
+    harness::{Cluster, ClusterOptions, condition, etcd::EtcdOptions, faults::Sandbox, wait_until},
 };
 
 use super::manifests::pod;
@@ -78,12 +78,48 @@ async fn sigkill_causes_an_election_without_a_timeout() -> Result<()> {
 
 #[tokio::test]
 async fn a_hung_leader_fails_no_write_through_a_follower() -> Result<()> {
-    check(Scenario::Leader(LeaderFault::Hang), 1, &[], no_write_failed).await
+    check(Scenario::Leader(LeaderFault::Hang), 1, &[], |outcome| {
+        outcome.failures_while_hung == 0
+    })
+    .await
 }
 
 #[tokio::test]
 async fn dropped_large_packets_fail_no_write() -> Result<()> {
     check(Scenario::LargePackets, 7, &[], no_write_failed).await
+}
+
+#[tokio::test]
+async fn status_metric_and_log_name_a_slow_disk() -> Result<()> {
+    if !trireme_require::root() {
+        return Ok(());
+    }
+    Sandbox::run(async |sandbox| {
+        let disks = sandbox.disks()?;
+        let cluster = Cluster::start(ClusterOptions {
+            servers: 1,
+            agents: 0,
+            ..ClusterOptions::default()
+        })
+        .await?;
+        disks.set(120..=200, None);
+        for name in ["a", "b", "c", "d"] {
+            cluster.ok(&["create", "configmap", name]).await?;
+        }
+        cluster
+            .until_printed(&["cluster", "status"], &["slow disk (fsync takes"])
+            .await?;
+        cluster
+            .until_printed(&["get", "--raw", "/metrics"], &["\ntrireme_store_slow_disk 1"])
+            .await?;
+        wait_until("a warning", DEADLINE, || async {
+            Ok(cluster.log("server-1").contains("slow disk"))
+        })
+        .await?;
+        disks.set(0..=0, None);
+        Ok(())
+    })
+    .await
 }
 
 /// Only `./x test --full` runs these.

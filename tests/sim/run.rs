@@ -348,8 +348,8 @@ impl Run {
             .servers
             .iter()
             .filter_map(|(machine, server)| Some((*machine, server.failure()?)))
-// A removed server can restart before it is switched off.
-.find(|(_, failure)| !failure.contains(trireme_store::REMOVED));
+            // A removed server can restart before it is switched off.
+            .find(|(_, failure)| !failure.contains(trireme_store::REMOVED));
         if let Some((machine, failure)) = failed {
             self.broken(
                 "opens again",
@@ -543,10 +543,10 @@ impl Run {
                     .values()
                     .map(|server| (server.machine, server.id))
                     .partition(|(_, id)| ids.contains(id));
-for (machine, _) in others {
-self.world.end(machine, false);
-self.world.servers.remove(&machine);
-}
+                for (machine, _) in others {
+                    self.world.end(machine, false);
+                    self.world.servers.remove(&machine);
+                }
                 return Some(members.into_iter().map(|(machine, _)| machine).collect());
             }
             self.step();

@@ -76,6 +76,8 @@ pub struct Outcome {
     pub slowest: Duration,
     /// Number of failed writes by error message.
     pub failures: BTreeMap<String, usize>,
+    /// Number of failed writes that were sent while the leader hung. Those in flight before can have an unknown outcome.
+    pub failures_while_hung: usize,
     /// The ends of the servers' logs.
     pub logs: String,
 }
@@ -220,15 +222,22 @@ impl Run {
             set_slow(true)?;
             let mut writer = Writer::start(&self.cluster, &followers(leader), period, VALUE_BYTES).await?;
             let mut is_available = writer.succeeds(margin, self.deadline).await;
+            let mut injected = Instant::now();
             if is_available && self.cluster.leader_now().await == Some(leader) {
                 let at = Instant::now();
                 self.inject(fault, leader).await?;
+                injected = Instant::now();
                 is_available = writer.succeeds(margin, self.deadline).await;
                 self.outcome.pauses.push(pause(&writer.completed(), at));
             }
             self.outcome.is_unavailable = !is_available;
             if fault == LeaderFault::Hang {
-                self.outcome.record(writer.finish().await);
+                let writes = writer.finish().await;
+                let failed = writes
+                    .iter()
+                    .filter(|write| write.sent >= injected && write.error.is_some());
+                self.outcome.failures_while_hung += failed.count();
+                self.outcome.record(writes);
                 self.cluster.resume(leader)?;
             } else {
                 draining.push(writer.finish());

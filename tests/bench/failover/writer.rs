@@ -1,6 +1,9 @@
 //! Open-loop writer that records the outcome of each write. It never retries.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use anyhow::Result;
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -90,9 +93,13 @@ impl Writer {
 }
 
 async fn put(channel: Channel, bytes: usize) -> Write {
+    static WRITES: AtomicU64 = AtomicU64::new(0);
     let request = PutRequest {
         key: "failover".into(),
-        value: vec![b'x'; bytes].into(),
+        // Distinct, as Kubernetes' writes are.
+        value: format!("{:0bytes$}", WRITES.fetch_add(1, Ordering::Relaxed))
+            .into_bytes()
+            .into(),
         ..PutRequest::default()
     };
     let sent = Instant::now();

@@ -489,7 +489,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let is_durable = view
                 .vote
                 .replace(*vote)
-                .is_some_and(|saved| saved.leader_id == vote.leader_id);
+                .is_some_and(|saved| !saved.committed && saved.leader_id == vote.leader_id);
             if is_durable || self.faults.forgets_votes() {
                 return Ok(());
             }
