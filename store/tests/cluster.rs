@@ -335,6 +335,22 @@ async fn a_distant_learner_is_promoted_and_its_link_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_follower_with_a_shorter_log_supports_the_other() {
+    let mut cluster = Cluster::start(3).await;
+    for _ in 0..3 {
+        let leader = cluster.wait_for_leader().await;
+        let behind = (1..=3).find(|id| *id != leader).unwrap();
+        cluster.stop(behind).await;
+        write(&cluster.store(leader), put("/missed", "x")).await;
+        cluster.stop(leader).await;
+        cluster.restart(behind).await;
+        assert_ne!(cluster.wait_for_leader().await, behind);
+        cluster.restart(leader).await;
+        cluster.wait_until_equal().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_leader_can_be_removed_and_the_last_voter_cannot() {
     let mut cluster = Cluster::start(2).await;
     let leader = cluster.wait_for_leader().await;

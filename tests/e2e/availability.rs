@@ -110,7 +110,7 @@ async fn status_metric_and_log_name_a_slow_disk() -> Result<()> {
             .until_printed(&["cluster", "status"], &["slow disk (fsync takes"])
             .await?;
         cluster
-            .until_printed(&["get", "--raw", "/metrics"], &["\ntrireme_store_slow_disk 1"])
+            .until_printed(&["get", "--raw", "/metrics/etcd"], &["\ntrireme_store_slow_disk 1"])
             .await?;
         wait_until("a warning", DEADLINE, || async {
             Ok(cluster.log("server-1").contains("slow disk"))
@@ -160,6 +160,35 @@ mod full {
     #[tokio::test]
     async fn saturated_cpus_cause_no_election() -> Result<()> {
         check(Scenario::Saturation, 30, &[], |outcome| !has_elected(outcome)).await
+    }
+
+    #[tokio::test]
+    async fn a_leader_whose_disk_hangs_is_replaced() -> Result<()> {
+        if !trireme_require::root() {
+            return Ok(());
+        }
+        Sandbox::run(async |sandbox| {
+            let disks = sandbox.disks()?;
+            let cluster = Cluster::start(ClusterOptions {
+                agents: 0,
+                ..ClusterOptions::default()
+            })
+            .await?;
+            let leader = cluster.leader().await?;
+            let follower = cluster
+                .all_healthy()
+                .await?
+                .into_iter()
+                .find(|member| member.id != leader.id);
+            let client = cluster.client_of(&follower.expect("there are three servers"))?;
+            disks.set(600_000..=600_000, Some(leader.process_id));
+            cluster.ok(&["create", "configmap", "unsynced"]).await?;
+            let replaced = || async { Ok(![0, leader.id].contains(&client.cluster_status().await?.leader_id)) };
+            let result = wait_until("another leader", DEADLINE, replaced).await;
+            cluster.signal(&leader, Signal::SIGKILL)?;
+            cluster.with_logs(result)
+        })
+        .await
     }
 
     /// The scenarios write through followers. These clients use Kubernetes' API, also at the server that stops.

@@ -66,7 +66,11 @@ fn jitter() -> f64 {
 
 /// Runs until `stop`, or until consensus has ended.
 pub(crate) async fn run(node: Arc<Node>, stop: CancellationToken) {
-    stop.run_until_cancelled(drive(&node)).await;
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => {}
+        _ = drive(&node) => {}
+    }
 }
 
 async fn drive(node: &Node) -> Result<Infallible, Fatal<TypeConfig>> {
@@ -188,12 +192,15 @@ impl Node {
     }
 
     /// Returns true if a majority answers this server's heartbeats (CheckQuorum: Ongaro's dissertation, section 6.2).
+    /// A server whose disk hangs leaves the lead to the others, if they can do without it.
     pub(crate) fn reaches_majority(&self) -> bool {
         let mut servers = self.heartbeats.responding(2 * self.leader_timeout());
-        servers.insert(self.config.server_id);
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        is_majority(metrics.membership_config.membership().get_joint_config(), &servers)
+        let configs = metrics.membership_config.membership().get_joint_config();
+        let yields = self.log.counters().recent_syncs().hung().is_some() && is_majority(configs, &servers);
+        servers.insert(self.config.server_id);
+        !yields && is_majority(configs, &servers)
     }
 
     /// Returns false if this leader must let the others elect another one.

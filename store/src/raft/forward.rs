@@ -5,6 +5,7 @@
 //! which of its commands were certainly not committed.
 
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ pub(super) async fn propose(
         pass_on: false,
         id: Some(batch.id),
     };
-    let response = if deduplicates(node, route) {
+    let response = if node.heartbeats.deduplicates(route) {
         tokio::select! {
             biased;
             response = call_until_answered(node, route, &request, request_ids) => response?,
@@ -64,10 +65,6 @@ pub(super) async fn propose(
     Ok(response.results.into_iter().map(outcome_from_wire).collect())
 }
 
-fn deduplicates(node: &Node, route: &Route) -> bool {
-    node.heartbeats.deduplicates(route.leader) && node.heartbeats.deduplicates(route.server)
-}
-
 /// Sends a batch until its outcome is certain. Never returns if the term ends before that.
 async fn call_until_answered(
     node: &Node,
@@ -80,7 +77,7 @@ async fn call_until_answered(
     loop {
         let deadline = Instant::now() + node.timeout(timeout);
         match call(node, route, request.clone(), request_ids, deadline).await {
-            Ok(response) if response.deduplicated || is_first && is_rejection(&response) => return Ok(response),
+            Ok(response) if is_final(&response) || is_first && is_rejection(&response) => return Ok(response),
             Err(unsent @ ProposalOutcome::NotAccepted(_)) if is_first => return Err(unsent),
             Ok(_) | Err(_) => is_first = false,
         }
@@ -90,11 +87,17 @@ async fn call_until_answered(
         *route = loop {
             tokio::time::sleep(limits::LEADER_RETRY_PAUSE).await;
             match node.route_to_leader() {
-                Some(next) if next.term == route.term && deduplicates(node, &next) => break next,
+                Some(next) if next.term == route.term && node.heartbeats.deduplicates(&next) => break next,
                 Some(_) | None => {}
             }
         };
     }
+}
+
+/// A server that was rolled back to an earlier version applies commands without deduplication.
+fn is_final(response: &proto::ProposeResponse) -> bool {
+    let mut results = response.results.iter();
+    response.deduplicated || results.any(|result| matches!(result.outcome, Some(Wire::Applied(_))))
 }
 
 fn is_rejection(response: &proto::ProposeResponse) -> bool {
@@ -172,7 +175,7 @@ async fn call(
             }
             return Ok(response.into_inner());
         }
-        Ok(Err(status)) if causes(&status).any(|cause| cause.is::<tonic::ConnectError>()) => {
+        Ok(Err(status)) if causes(&status).any(<dyn Error>::is::<tonic::ConnectError>) => {
             ProposalOutcome::NotAccepted(format!("cannot reach server {server}: {}", status.message()))
         }
         Ok(Err(status)) => ProposalOutcome::Unknown(format!(

@@ -18,10 +18,11 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status};
 use trireme_proto::peer::v1 as proto;
 
-use super::latency::{Latency, LatencyWindow};
+use super::latency::{HUNG, Latency, LatencyWindow};
 use super::log::LogStore;
 use super::node::Node;
 use super::pool::{PooledClient, Purpose, causes};
+use super::route::Route;
 use super::view::Member;
 use super::wire;
 
@@ -49,8 +50,6 @@ struct Link {
     response: Option<proto::HeartbeatResponse>,
     responded_at: Option<Instant>,
     round_trips: LatencyWindow,
-    /// False until the server has answered a heartbeat, and while it runs a version without them.
-    is_supported: bool,
     /// Time of the last attempt to connect, if it was refused.
     refused_at: Option<Instant>,
     /// Each open call from that server holds a clone.
@@ -110,10 +109,15 @@ impl Heartbeats {
         })
     }
 
-    /// Ids of the servers that have responded within `timeout` and have not refused a connection since.
+    /// Ids of the servers that have responded within `timeout` and can take entries.
     pub(super) fn responding(&self, timeout: Duration) -> BTreeSet<u64> {
-        let responds =
-            |link: &Link| link.refused_at.is_none() && link.responded_at.is_some_and(|at| at.elapsed() < timeout);
+        let responds = |link: &Link| {
+            link.refused_at.is_none()
+                && link
+                    .response
+                    .is_none_or(|response| Duration::from_micros(response.sync_us) < HUNG)
+                && link.responded_at.is_some_and(|at| at.elapsed() < timeout)
+        };
         let links = self.links();
         links
             .iter()
@@ -122,9 +126,11 @@ impl Heartbeats {
             .collect()
     }
 
-    /// Returns true if a server honours [`proto::BatchId`], which came with these heartbeats.
-    pub(super) fn deduplicates(&self, id: u64) -> bool {
-        self.link(id, |link| link.is_supported)
+    /// Returns true if the servers of a route honour [`proto::BatchId`], which came with these heartbeats.
+    pub(super) fn deduplicates(&self, route: &Route) -> bool {
+        self.link(route.leader, |link| {
+            link.led.is_some_and(|(term, _)| term == route.term)
+        }) && (!route.pass_on || self.link(route.server, |link| link.response.is_some()))
     }
 
     /// Index up to which a server's log is known to be durable and equal to that of the leader of `term`.
@@ -176,13 +182,13 @@ async fn keep_connected(node: Arc<Node>, member: Member) {
                 }
                 link.refused_at = is_refused.then(Instant::now);
                 if is_earlier_version {
-                    (link.is_supported, link.responded_at) = (false, Some(Instant::now()));
+                    link.responded_at = Some(Instant::now());
                 }
             });
-            if is_earlier_version {
-                node.send_empty_appends().await;
-            } else {
+            if !is_earlier_version {
                 node.pool.discard(member.id, Purpose::Heartbeat, &pick);
+            } else if node.reaches_majority() {
+                node.send_empty_appends().await;
             }
             if is_refused {
                 node.heartbeats.died.notify_one();
@@ -226,9 +232,13 @@ async fn exchange(node: &Node, member: &Member, pick: &mut PooledClient) -> Resu
                         sampled_at = now;
                     }
                     (link.response, link.responded_at) = (Some(response), Some(now));
-                    (link.is_supported, link.refused_at) = (true, None);
+                    link.refused_at = None;
                 });
-                if response.vote != node.wire_vote() || response.applied_index < applied_index {
+                let vote = node.wire_vote();
+                let is_ahead = response.vote.map(|vote| vote.term) > vote.map(|vote| vote.term);
+                let is_behind = response.vote != vote || response.applied_index < applied_index;
+                // Without a majority, appends would keep the followers from electing another leader.
+                if is_ahead || is_behind && node.reaches_majority() {
                     node.send_empty_appends().await;
                 }
                 continue;
@@ -293,10 +303,12 @@ impl Node {
                 }
             });
             let sync = self.log.counters().recent_syncs().estimate();
+            // Read before the vote, so that it was not committed in a later term.
+            let durable_commit_index = self.log.durable_commit_index();
             Ok(proto::HeartbeatResponse {
                 vote: self.wire_vote(),
                 applied_index: self.applied_index(),
-                durable_commit_index: self.log.durable_commit_index(),
+                durable_commit_index,
                 sync_us: u64::try_from(sync.as_micros()).unwrap_or(u64::MAX),
             })
         })

@@ -3,40 +3,60 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 /// Number of samples that an estimate rests on.
 const WINDOW: usize = 8;
 /// Longest sample that counts. Anything longer is an outage, which must not stretch the timeouts without bound.
-const SAMPLE_MAX: Duration = Duration::from_secs(5);
+const SAMPLE_MAX: Duration = Duration::from_secs(2);
+/// Duration of an unfinished fsync from which on its server counts as failed.
+pub(super) const HUNG: Duration = Duration::from_secs(10);
 /// Duration of an fsync or a round trip from which on it is reported as slow.
 const SLOW: Duration = Duration::from_millis(100);
 
 /// The latest durations of one operation.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LatencyWindow(VecDeque<Duration>);
+pub(crate) struct LatencyWindow {
+    samples: VecDeque<Duration>,
+    /// Start of the operation in progress, if it was noted.
+    began: Option<Instant>,
+}
 
 impl LatencyWindow {
+    /// Notes the start of the operation whose duration is recorded next.
+    pub(crate) fn begin(&mut self) {
+        self.began = Some(Instant::now());
+    }
+
+    /// Duration of the operation in progress, if it is [`HUNG`].
+    pub(crate) fn hung(&self) -> Option<Duration> {
+        self.began.map(|began| began.elapsed()).filter(|lasted| *lasted >= HUNG)
+    }
+
     pub(crate) fn record(&mut self, sample: Duration) {
-        self.0.truncate(WINDOW - 1);
-        self.0.push_front(sample.min(SAMPLE_MAX));
+        self.began = None;
+        self.samples.truncate(WINDOW - 1);
+        self.samples.push_front(sample.min(SAMPLE_MAX));
     }
 
     /// Duration to allow for; zero without samples. It rises with the first slow sample and ignores one older outlier.
     pub(crate) fn estimate(&self) -> Duration {
-        self.latest().max(self.nth_longest(2))
+        self.hung().unwrap_or(self.latest().max(self.nth_longest(2)))
     }
 
-    /// The median, if both it and the latest sample are slow.
+    /// The median, if both it and the latest sample are slow, or the duration of a hang.
     pub(crate) fn slow(&self) -> Option<Duration> {
         let median = self.nth_longest(WINDOW / 2);
-        (median.min(self.latest()) >= SLOW).then_some(median)
+        self.hung().or((median.min(self.latest()) >= SLOW).then_some(median))
     }
 
     fn latest(&self) -> Duration {
-        self.0.front().copied().unwrap_or_default()
+        self.samples.front().copied().unwrap_or_default()
     }
 
     fn nth_longest(&self, rank: usize) -> Duration {
-        let mut sorted: [Duration; WINDOW] = std::array::from_fn(|at| self.0.get(at).copied().unwrap_or_default());
+        let mut sorted: [Duration; WINDOW] =
+            std::array::from_fn(|at| self.samples.get(at).copied().unwrap_or_default());
         sorted.sort_unstable();
         sorted[WINDOW - rank]
     }
@@ -72,7 +92,7 @@ mod tests {
             (&[1, 1, 150, 160, 170, 180], 180, Some(150)),
             (&[150, 160, 170, 180, 1], 170, None),
             (&[900, 900, 1, 1, 1, 1, 1, 1, 1], 1, None),
-            (&[60_000], 5_000, None),
+            (&[60_000], 2_000, None),
         ] {
             let mut window = LatencyWindow::default();
             samples.iter().for_each(|sample| window.record(ms(*sample)));

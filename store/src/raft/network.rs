@@ -386,7 +386,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
             })
             .await
             .map_err(|error| self.peer.rpc_error(RPCTypes::Vote, error))?;
-        vote_response(response).map_err(|error| malformed(&error))
+        let mut response = vote_response(response).map_err(|error| malformed(&error))?;
+        // With the flag, openraft takes a rejection for a message of the old leader, which restarts the election timeout.
+        response.vote.committed = false;
+        Ok(response)
     }
 
     async fn full_snapshot(

@@ -278,7 +278,7 @@ impl LogStore {
     pub(crate) fn durable_commit_index(&self) -> u64 {
         self.counters
             .durable_commit_index
-            .load(std::sync::atomic::Ordering::Relaxed)
+            .load(std::sync::atomic::Ordering::Acquire)
     }
 
     /// Waits until all writes are durable, then stops the writer. Later writes fail. Blocking.

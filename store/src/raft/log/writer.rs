@@ -505,6 +505,7 @@ impl Writer {
             .min(self.end.file.len())
             .saturating_sub(self.end.offset + bytes as u64);
         self.buffer.resize(bytes + padding as usize, 0);
+        self.counters.recent_syncs().begin();
         let written = self.end.file.write_at(&self.buffer, self.end.offset);
         self.buffer.truncate(bytes);
         written?;
@@ -532,7 +533,7 @@ impl Writer {
 
     fn publish_commit_index(&self) {
         let index = self.state.committed.map_or(0, |id| id.index);
-        self.counters.durable_commit_index.store(index, Ordering::Relaxed);
+        self.counters.durable_commit_index.store(index, Ordering::Release);
     }
 
     /// Applies durable changes to the index. Returns whether entries were purged.
