@@ -312,7 +312,11 @@ impl BackupKeeper {
                     } else {
                         BACKUP_RETRY_PAUSE
                     };
-                    sleep(schedule::at_most(&records.schedule, pause)).await;
+                    // A new schedule can shorten the pause.
+                    let failed_at = Instant::now();
+                    while failed_at.elapsed() < schedule::at_most(&self.recent().schedule, pause) {
+                        sleep(BACKUP_CHECK_PERIOD).await;
+                    }
                 }
             }
         }
