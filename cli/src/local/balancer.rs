@@ -10,8 +10,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, timeout};
+use trireme_base::limits::TLS_HANDSHAKE_TIMEOUT;
 
 use crate::local::layout::Layout;
 use crate::local::plan::Plan;
@@ -36,6 +37,8 @@ struct Balancer {
     backends: Vec<Backend>,
     /// Index of the backend that was last found ready. Starting there, only one connection waits for a hung server.
     current: AtomicUsize,
+    /// Start and result of the last choice. Connections that arrived before it share it, so a flood causes few probes.
+    choice: Mutex<(Instant, Option<usize>)>,
 }
 
 struct Backend {
@@ -62,6 +65,7 @@ pub(crate) async fn run(args: BalancerArgs) -> Result<()> {
     let balancer = Arc::new(Balancer {
         backends: backends.collect(),
         current: AtomicUsize::new(0),
+        choice: Mutex::new((Instant::now(), None)),
     });
     trireme_task::spawn(Arc::clone(&balancer).close_hung());
     loop {
@@ -87,8 +91,8 @@ impl Backend {
 }
 
 impl Balancer {
-    /// Returns a ready server, or else one that responds and can tell the client what is wrong.
-    async fn choose(&self, limit: Duration) -> Option<&Backend> {
+    /// Returns the index of a ready server, or else of one that responds and can tell the client what is wrong.
+    async fn choose(&self, limit: Duration) -> Option<usize> {
         let first = self.current.load(Ordering::Relaxed);
         let mut unready = None;
         for index in (first..self.backends.len()).chain(0..first) {
@@ -98,9 +102,9 @@ impl Balancer {
                     if self.current.swap(index, Ordering::Relaxed) != index {
                         tracing::info!(server = backend.address, "new connections go to another server");
                     }
-                    return Some(backend);
+                    return Some(index);
                 }
-                Ok(Ok(false)) => unready = unready.or(Some(backend)),
+                Ok(Ok(false)) => unready = unready.or(Some(index)),
                 Ok(Err(_)) | Err(_) => {}
             }
         }
@@ -110,7 +114,14 @@ impl Balancer {
     async fn connect(&self) -> Option<(TcpStream, watch::Receiver<()>)> {
         // The second attempt is for an overloaded host, and for a server that died after its probe.
         for limit in [PROBE_PERIOD, HUNG_TIMEOUT] {
-            if let Some(backend) = self.choose(limit).await
+            let arrived = Instant::now();
+            let mut choice = self.choice.lock().await;
+            if choice.0 <= arrived {
+                *choice = (Instant::now(), self.choose(limit).await);
+            }
+            let backend = choice.1.map(|index| &self.backends[index]);
+            drop(choice);
+            if let Some(backend) = backend
                 && let Ok(server) = TcpStream::connect(&backend.address).await
             {
                 return Some((server, backend.close.subscribe()));
@@ -120,6 +131,8 @@ impl Balancer {
     }
 
     async fn forward(self: Arc<Self>, mut client: TcpStream) -> std::io::Result<()> {
+        // A TLS client speaks first. A silent one costs no probe and no connection to a server.
+        timeout(TLS_HANDSHAKE_TIMEOUT, client.readable()).await??;
         let Some((mut server, mut close)) = self.connect().await else {
             tracing::warn!("no server responds; run `trireme up`");
             return Ok(());
