@@ -318,6 +318,9 @@ pub async fn run(config: ServerConfig, shutdown: CancellationToken) -> Result<()
     let outcome = tokio::select! {
         _ = shutdown.run_until_cancelled(config.switcher.leaving()) => {
             store.step_down().await;
+            if store.leadership().borrow().is_none() {
+                config.virtual_ip.moved().await;
+            }
             // Clients go to other servers, while their open requests still have the store.
             stop_clients.cancel();
             drain(&server).await;

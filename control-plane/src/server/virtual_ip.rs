@@ -23,6 +23,8 @@ use trireme_store::Store;
 const CHECK_PERIOD: Duration = Duration::from_millis(250);
 /// Time in which the announcer removes an address that is no longer claimed.
 const RELEASE_DELAY: Duration = Duration::from_millis(250);
+/// Time that a stopping server gives its successor to take the address.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay between attempts to listen on an address that is being assigned.
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(20);
 
@@ -47,6 +49,11 @@ pub struct VirtualIpChannels {
 }
 
 impl VirtualIpChannels {
+    /// Waits until the new leader has taken the address. Until then, a closed port would refuse its clients.
+    pub(super) async fn moved(&self) {
+        let _ = timeout(MOVE_TIMEOUT, self.held.subscribe().wait_for(BTreeSet::is_empty)).await;
+    }
+
     /// Gives up the address, so that it need not expire. The [`Claimant`] must have ended.
     pub(super) async fn release(&self) {
         let was_held = !self.held.borrow().is_empty();

@@ -1,5 +1,7 @@
 //! `cluster settings` command: shows and changes the settings that all servers share.
 
+use std::net::SocketAddr;
+
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Map, Value, json};
@@ -38,6 +40,20 @@ pub(super) async fn run(args: SettingsArgs, session: &Session) -> Result<()> {
         .and_then(|value| value.as_str()?.parse().ok());
     if let Some(address) = virtual_ip.filter(|_| virtual_ip != settings.virtual_ip()) {
         crate::virtual_ip::check(address).await?;
+        // A server that is down does not answer the probe.
+        for member in session.client.cluster_status().await?.members {
+            if member
+                .api_address
+                .parse()
+                .is_ok_and(|own: SocketAddr| own.ip() == address)
+            {
+                let failure = Failure::usage(format!(
+                    "cannot use {address} as the virtual IP: it belongs to {}",
+                    member.name
+                ));
+                return Err(failure.help("choose an unused address").into());
+            }
+        }
     }
     if !changes.is_empty() {
         settings = settings_in(Some(&change(changes, session).await?));
