@@ -488,7 +488,13 @@ impl Run {
 
     /// Checks that a write through each of these servers is acknowledged within `bound_ms`.
     fn write_through(&mut self, shared: &Arc<Shared>, machines: &[MachineId], bound_ms: Millis) -> bool {
-        let first_client = CLIENTS + self.record.history.calls.len();
+        let first_client = self
+            .record
+            .history
+            .calls
+            .iter()
+            .map(|call| call.client)
+            .fold(CLIENTS, usize::max);
         let write = |machine: &MachineId| {
             let requests = last_requests(
                 shared.clone(),

@@ -15,7 +15,6 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use openraft::{AsyncRuntime as _, Instant as _};
 use rand::RngExt as _;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use trireme_kv::limits;
 
 use super::config::Timings;
@@ -64,13 +63,9 @@ fn jitter() -> f64 {
     Runtime::thread_rng().random()
 }
 
-/// Runs until `stop`, or until consensus has ended.
-pub(crate) async fn run(node: Arc<Node>, stop: CancellationToken) {
-    tokio::select! {
-        biased;
-        () = stop.cancelled() => {}
-        _ = drive(&node) => {}
-    }
+/// Runs until the view or consensus has ended, which the observer reports.
+pub(crate) async fn run(node: Arc<Node>) {
+    let _ = drive(&node).await;
 }
 
 async fn drive(node: &Node) -> Result<Infallible, Fatal<TypeConfig>> {

@@ -321,7 +321,7 @@ impl Node {
         node.spawn(observer.run(node.stop.clone()));
         node.spawn(heartbeat::run(node.clone(), node.stop.clone()));
         node.spawn(heartbeat::warn_of_latency(node.clone(), node.stop.clone()));
-        node.spawn(election::run(node.clone(), node.stop.clone()));
+        node.spawn(election::run(node.clone()));
         node.spawn(Batcher::new(node.clone(), proposals).run(node.stop.clone()));
         node.spawn(ReadIndexer::new(node.clone(), read_waiters).run(node.stop.clone()));
         node.spawn(MaintenanceTask::new(node.clone()).run(node.stop.clone()));
@@ -409,7 +409,7 @@ impl Node {
         let mut cluster = self.views.cluster.clone();
         cluster.mark_unchanged();
         tokio::select! {
-            _ = cluster.changed() => {}
+            Ok(()) = cluster.changed() => {}
             () = tokio::time::sleep(pause) => {}
         }
     }
