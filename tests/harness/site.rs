@@ -238,7 +238,7 @@ impl Net {
         namespace.run(&format!("ip address add {}/24 dev eth0", addresses[0]))?;
         namespace.run(&format!("ip address add {}/64 dev eth0 nodad", addresses[1]))?;
         namespace.run("ip link set eth0 up")?;
-        // Without a default route of the family, the kernel refuses packets to services before the packet filter sees them.
+        // Without a default route of the family, the kernel rejects packets to Services before nftables sees them.
         for router in self.addresses(SERVERS) {
             namespace.run(&format!("ip route add default via {router}"))?;
         }
